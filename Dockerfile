@@ -13,7 +13,7 @@ COPY bin bin
 COPY bench bench
 ARG SOURCE_COMMIT
 RUN npm run build
-# Remove the development packages, but keep the optional ones that --jetstream and --tryton-listen need.
+# Remove the development packages, but keep the optional ones that --jetstream, --outbox and --tryton-listen need.
 RUN npm pkg delete devDependencies peerDependencies peerDependenciesMeta && \
   npm pkg set 'dependencies[@nats-io/jetstream]=*' 'dependencies[@nats-io/transport-node]=*' 'dependencies[pg]=*' && \
   npm prune --ignore-scripts

@@ -95,7 +95,7 @@ const nodeVariables = optionNames.filter((name) => !specOf(name).secret && !clus
  * The environment variables that connect new nodes to external systems, which may have real users. The values of these
  * variables may contain passwords.
  */
-const sharedVariables = (['jetstream', 'observe', 'trytonListen'] as const).map(toVariableName)
+const sharedVariables = (['jetstream', 'observe', 'outbox', 'trytonListen'] as const).map(toVariableName)
 
 /** The maximum number of bytes that `catch-up` publishes to external nodes (`--server`) without `--allow-overload`. */
 const maxHistoryBytes = 2 ** 25

@@ -53,7 +53,7 @@ const slowInterop = [
     'live-map',
     'load-balancing',
   ]),
-  ...findTests('test/interop/docs', ['outage', 'outbox', 'snippets', 'tanstack-query', 'testing', 'types', 'webhooks']),
+  ...findTests('test/interop/docs', ['outage', 'snippets', 'tanstack-query', 'testing', 'types', 'webhooks']),
   ...findTests('test/interop/jetstream', ['elections', 'faults', 'log-contract-cluster', 'membership', 'replicas']),
   ...findTests('test/interop/kubernetes', ['one-address', 'rollout']),
   ...findTests('test/interop/packaging', ['package']),

@@ -18,7 +18,7 @@ import {
 import { type Figures, readCpuMs, readMemoryMiB, type Seconds } from './processes.js'
 
 /** Measures a cluster, and returns the figures by their labels. */
-type Scenario = (crowd: Crowd, seconds: Seconds) => Promise<Record<string, number>>
+export type Scenario = (crowd: Crowd, seconds: Seconds) => Promise<Record<string, number>>
 
 /** The number of users who connect at the same moment. */
 const wave = 100
@@ -26,7 +26,7 @@ const wave = 100
 const drainMs = 5000
 
 /** The users of one cluster, who are spread evenly over its nodes. */
-class Crowd {
+export class Crowd {
   readonly users: User[] = []
   readonly maps: RegionMap[] = []
   #latenciesMs: number[] = []
@@ -208,7 +208,11 @@ const measureIdle: Scenario = async (crowd, { warmup, duration }) => {
   }
 }
 
-const runScenario = async (start: (folder: string) => Promise<Cluster>, scenario: Scenario, seconds: Seconds) => {
+export const runScenario = async (
+  start: (folder: string) => Promise<Cluster>,
+  scenario: Scenario,
+  seconds: Seconds,
+) => {
   const folder = mkdtempSync(join(tmpdir(), 'compare-'))
   const crowd = new Crowd(await start(folder))
   try {

@@ -13,6 +13,7 @@ import { Centrifuge as ProtobufCentrifuge } from 'centrifuge/build/protobuf'
 import { createSigner } from 'fast-jwt'
 import { WebSocket } from 'ws'
 import { connect } from '../../src/sdk/client/index.js'
+import type { Options } from '../../src/server/config/options.js'
 import { freePort } from '../../src/server/runtime/listening.js'
 import { host, startCluster } from '../../src/tools/cli/local-nodes.js'
 import { createToken } from '../subscriber.js'
@@ -68,9 +69,9 @@ const decodePosition = ({ buffer, byteOffset }: Uint8Array): TimedMessage => ({
   text: '',
 })
 
-export const startCarillon = async (): Promise<Cluster> => {
+export const startCarillon = async (_folder: string, options: Partial<Options> = {}): Promise<Cluster> => {
   Object.assign(process.env, { CARILLON_JWT_SECRET: secret, CARILLON_TOKEN: apiKey })
-  const cluster = await startCluster({ nodes: 3 }, { auth: 'jwt', quorum: 2 })
+  const cluster = await startCluster({ nodes: 3 }, { auth: 'jwt', quorum: 2, ...options })
   const connectTo = (node: number, token: string) =>
     connect({ servers: [cluster.urls[node] ?? ''], token, discover: false })
   const backends = cluster.urls.map((_, node) => connectTo(node, apiKey))
@@ -131,7 +132,7 @@ const createConfig = (port: number, redisPort: number): object => ({
 })
 
 /** Starts three nodes of Centrifugo with one Redis, which has no replica. */
-export const startCentrifugo = async (folder: string): Promise<Cluster> => {
+export const startCentrifugo = async (folder: string, config: object = {}): Promise<Cluster> => {
   const redisPort = await freePort(0)
   const redisArgs = ['--bind', host, '--port', `${redisPort}`, '--save', '', '--dir', folder]
   const hasRedis = () => waitForResponse(redisPort, 'PING\r\n', /PONG/)
@@ -140,7 +141,7 @@ export const startCentrifugo = async (folder: string): Promise<Cluster> => {
   const ports = await findThreePorts()
   const args = ports.map((port) => {
     const file = join(folder, `${port}.json`)
-    writeFileSync(file, JSON.stringify(createConfig(port, redisPort)))
+    writeFileSync(file, JSON.stringify({ ...createConfig(port, redisPort), ...config }))
     return ['--config', file]
   })
   const nodes = await spawnAll(findInstalled('centrifugo/centrifugo'), args, ports[0], async () => {

@@ -22,6 +22,7 @@ import { describeMachine } from '../report.js'
 import { readMachine } from '../result.js'
 import { createToken } from '../subscriber.js'
 import { compareWithCentrifugo, scenarios } from './centrifugo.js'
+import { compareOutboxes } from './outbox.js'
 import {
   type Figures,
   findThreePorts,
@@ -339,18 +340,17 @@ const measureLoads = async (name: keyof typeof comparisons, seconds: Seconds): P
   return { head: ['CPU µs per message', ...servers.map((server) => server.name)], rows }
 }
 
+type Name = keyof typeof comparisons | keyof typeof scenarios | 'outbox'
+
+const measureOnce = (name: Name, seconds: Seconds): Promise<Figures> => {
+  if (name === 'outbox') return compareOutboxes(seconds)
+  return name === 'centrifugo' || name === 'fleet' ? compareWithCentrifugo(name, seconds) : measureLoads(name, seconds)
+}
+
 /** Runs the named comparison `repeat` times, and prints a table with the median of each figure. */
-const compare = async (
-  name: keyof typeof comparisons | keyof typeof scenarios,
-  options: Seconds & { repeat: number },
-) => {
+const compare = async (name: Name, options: Seconds & { repeat: number }) => {
   const runs: Figures[] = []
-  for (let i = 0; i < options.repeat; i++)
-    runs.push(
-      name === 'centrifugo' || name === 'fleet'
-        ? await compareWithCentrifugo(name, options)
-        : await measureLoads(name, options),
-    )
+  for (let i = 0; i < options.repeat; i++) runs.push(await measureOnce(name, options))
 
   const { head, rows } = runs[0] ?? missing()
   const formatMedian = (label: string, column: number): string =>
@@ -360,7 +360,7 @@ const compare = async (
 }
 
 await new Command('compare')
-  .addArgument(new Argument('<comparison>').choices(Object.keys({ ...comparisons, ...scenarios })))
+  .addArgument(new Argument('<comparison>').choices([...Object.keys({ ...comparisons, ...scenarios }), 'outbox']))
   .option('--duration <seconds>', 'length of each run', secondsParser(0.5, 3600), 10)
   .option('--warmup <seconds>', 'unmeasured load before each run', secondsParser(0, 3600), 10)
   .option('--repeat <count>', 'number of runs, whose medians are printed', numberParser(1, 100, true), 1)

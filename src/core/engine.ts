@@ -30,7 +30,7 @@ import { lacksRooms } from './memory/presence-overflow.js'
 import { costs, type Reclaimable, Usage } from './memory/usage.js'
 import type { CounterValues, GaugeValues } from './metric-names.js'
 import { OccupancyTracker } from './occupancy/tracker.js'
-import { type CoreOptions, nextBeatMs } from './options.js'
+import { type CoreOptions, nextBeatMs, tracksOccupancy } from './options.js'
 import { Leases } from './presence/leases.js'
 import { OwnPublishes } from './presence/own-publishes.js'
 import { Rooms } from './presence/rooms.js'
@@ -64,7 +64,7 @@ export interface EngineOptions extends Pick<LogContext, 'options' | 'random' | '
  */
 export class Engine {
   readonly id: NodeId
-  /** Undefined unless the options name channels or users to track. */
+  /** Undefined unless the options name channels or users to track, or channels to post as webhooks. */
   readonly occupancy: OccupancyTracker | undefined
   readonly #options: CoreOptions
   readonly #log: ReplicatedLog & LeaseSource
@@ -107,7 +107,7 @@ export class Engine {
     if (this.#log.isStarting) this.#rooms.startComplete(now.ms)
 
     const lacksLeases = () => this.#log.leasesOf(occupancyTenant)?.lacksLeases === true
-    if (options.trackUsers || options.trackChannels.length > 0)
+    if (tracksOccupancy(options) || options.postsMessages)
       this.occupancy = new OccupancyTracker(this.id, options, this.#log.isObserver, lacksLeases)
   }
 

@@ -39,6 +39,12 @@ const counters = {
   stream_restarts: 'sum',
   stream_holes: 'sum',
 
+  // The outbox and webhooks.
+  outbox_relayed: 'main',
+  outbox_refused: 'main',
+  webhook_messages: 'main',
+  webhook_gaps: 'main',
+
   // The client port.
   http_requests: 'sum',
   http_fast_path: 'sum',
@@ -91,6 +97,10 @@ const gauges = {
   skew: 'main',
   failover_shortfall: 'main',
   state_file_failing: 'main',
+  outbox_relay: 'main',
+  outbox_failing: 'main',
+  outbox_pending: 'main',
+  outbox_marked: 'main',
   webhook_sender: 'main',
   webhook_failing: 'main',
   tls_cert_seconds: 'main',

@@ -152,6 +152,8 @@ export const coreDefaults = {
   /** The patterns of the channels whose subscribers are counted for occupancy. */
   trackChannels: [] as readonly string[],
   trackUsers: false,
+  /** True if messages are posted as webhooks. The leases of occupancy then elect the node that sends them. */
+  postsMessages: false,
 }
 
 export type CoreOptions = Readonly<typeof coreDefaults>
@@ -165,3 +167,6 @@ export const shownMs = (hasLeft: boolean, { leftMs, deadNodeTimeoutMs }: CoreOpt
  * that it shares the wake-ups of the heartbeats.
  */
 export const nextBeatMs = (afterMs: number, periodMs: number): number => (Math.floor(afterMs / periodMs) + 1) * periodMs
+
+export const tracksOccupancy = (options: Pick<CoreOptions, 'trackUsers' | 'trackChannels'>): boolean =>
+  options.trackUsers || options.trackChannels.length > 0

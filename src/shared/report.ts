@@ -26,6 +26,8 @@ export const reportLevels = {
   linked: 'info',
   /** The node has connected to NATS. */
   log_connected: 'info',
+  /** The outbox is no longer failing at this node. */
+  outbox_resumed: 'info',
   /** A reload has removed a cluster secret or CA, so peers must authenticate again. */
   peer_trust_removed: 'info',
   /** The node has `--auth`, but no cluster secret or `--peer-ca`, so it has opened no port for other nodes. */
@@ -140,6 +142,12 @@ export const reportLevels = {
   trytond_unavailable: 'warn',
   /** The node has not been ready for some seconds. The reason names the nodes and addresses that it waits for. */
   waiting_for_peers: 'warn',
+  /** The node cannot use the database of `--outbox`, or the `row` blocks all later ones. The node retries. */
+  outbox_failed: 'warn',
+  /** Some `rows` of the outbox were refused, and now have an `error`. The other fields describe the first one. */
+  outbox_refused: 'warn',
+  /** Messages of `--webhook-channels` were gone before they could be posted. The endpoint has received a gap. */
+  webhook_gap: 'warn',
   /** A request to `--webhook-url` has failed. The node retries. */
   webhook_failed: 'warn',
   /** The `authenticate` function of an embedded node has failed. */

@@ -43,7 +43,7 @@ const layers = [
   ['src/index.ts', 'src/sdk/socket-io/'],
   ['src/sdk/ai-sdk/'],
   ['src/server/node/', 'src/sdk/react/'],
-  ['src/server/config/'],
+  ['src/server/config/', 'src/server/outbox/', 'src/server/webhooks/'],
   [...frontEnds, 'src/server/admin/'],
   ['src/server/protocols/', 'src/server/auth/'],
   ['src/server/http/', 'src/server/cluster/'],

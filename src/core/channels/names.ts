@@ -56,8 +56,9 @@ export const isPresenceName = (name: string): boolean => name.startsWith(presenc
  * - `leases`: the presence leases of a public tenant, or the leases of occupancy.
  * - `revocations`: the revoked and banned users of all tenants.
  * - `values`: on JetStream, the saved last values of another tenant.
+ * - `positions`: how far the messages of each tenant have been posted as webhooks.
  */
-export type TenantKind = 'public' | 'leases' | 'revocations' | 'values'
+export type TenantKind = 'public' | 'leases' | 'revocations' | 'values' | 'positions'
 
 /**
  * The codes of the control characters that end the names of internal tenants. The codes must not change, because the
@@ -78,11 +79,16 @@ export const occupancyTenant = leaseTenantOf('')
 
 export const revocationTenant = '\u0002'
 
+const positionsMark = 4
+
+export const positionTenant = String.fromCharCode(positionsMark)
+
 /** Returns what a tenant holds, judging by its name. It is called for every message, so it must not allocate. */
 export const kindOf = (tenant: string): TenantKind => {
   const mark = tenant.charCodeAt(tenant.length - 1)
   if (mark === leasesMark) return 'leases'
   if (mark === valuesMark) return 'values'
+  if (mark === positionsMark) return 'positions'
   return tenant === revocationTenant ? 'revocations' : 'public'
 }
 
@@ -94,7 +100,7 @@ export const describeTenant = (tenant: string): string => {
   const kind = kindOf(tenant)
   if (kind === 'values') return `${describeTenant(tenant.slice(0, -1))} (last values)`
   if (kind === 'leases') return tenant === occupancyTenant ? '(occupancy)' : `${publicTenantOf(tenant)} (presence)`
-  return kind === 'revocations' ? '(revocations)' : tenant
+  return kind === 'public' ? tenant : `(${kind})`
 }
 
 /**

@@ -141,6 +141,7 @@ export class RetentionRules {
   of(tenant: string, name: string): Retention {
     if (kindOf(tenant) === 'leases') return this.#lease
     if (kindOf(tenant) === 'revocations') return this.#ofLastValue(revocationLimits.maxDurationMs)
+    if (kindOf(tenant) === 'positions' && !isPatternName(name)) return { ...this.byDefault, kind: 'newest', count: 1 }
     if (isMarkerName(name)) return this.#ofMarker(tenant, targetOf(name))
     if (isPatternName(name)) {
       const ages = this.allOf(tenant, name).map(({ ageMs }) => ageMs)

@@ -122,7 +122,8 @@ export class OccupancyTracker {
 
   /** Lists this process among the nodes that can send webhooks. The listing stays until the process stops. */
   offerToSend(): void {
-    const tracked = this.#addName('', `${senders}\0${senders}`)
+    const key = `${senders}\0${senders}`
+    const tracked = this.#names.get(key) ?? this.#addName('', key)
     tracked.subscribers = 1
     this.#markChanged(tracked, undefined)
   }

@@ -1,4 +1,4 @@
-// Decides whether this node sends the webhooks, and what it sends next. `server/node/webhooks.ts` makes the requests.
+// Decides whether this node sends the webhooks, and what it sends next. `server/webhooks/` makes the requests.
 // README.md has the rules.
 import type { Scope } from './leases.js'
 import type { OccupancyTable } from './table.js'
@@ -89,7 +89,7 @@ interface Term {
 const conflict = 409
 
 /** The HTTP statuses with which servers and firewalls refuse a body for its size or its content. */
-const bodyRefusals = new Set([400, 403, 413])
+export const bodyRefusals = new Set([400, 403, 413])
 
 export class WebhookFeed {
   /** True if this is the oldest running node that can send webhooks. */

@@ -55,6 +55,13 @@ export abstract class ChannelMap {
     for (const { channels } of this.#tenants.values()) yield* channels.values()
   }
 
+  /** Returns the public tenants that retain messages or remember evictions. */
+  listTenants(): string[] {
+    const isUsed = ({ name, names }: TenantChannels): boolean =>
+      kindOf(name) === 'public' && names?.from('').next().done === false
+    return [...this.#tenants.values()].filter(isUsed).map(({ name }) => name)
+  }
+
   find(tenant: string, name: string): Channel | undefined {
     return this.#findTenant(tenant)?.channels.get(name)
   }

@@ -82,6 +82,8 @@ export interface ClusterTransport {
   checkPeers?(settings: PeerSettings, others: readonly string[]): void
   /** Applies the reloaded `--join` and `--quorum`. JetStream has neither. */
   applyPeers?(settings: PeerSettings): void
+  /** Resolves with all tenants that have messages, if a node holds only some of them in memory. */
+  listTenants?(): Promise<readonly string[]>
   createEngine(options: CoreOptions): Engine
   /** Starts connecting to peers or to NATS. It is called once the engine exists. */
   start(): void

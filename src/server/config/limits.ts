@@ -121,7 +121,7 @@ type DirectOption =
   | 'secret' | 'secretFile' | 'tlsCert' | 'tlsKey' | 'peerCa' | 'auth' | 'authCacheTtl' | 'apiKey' | 'apiKeyFile'
   | 'jwtSecret' | 'jwtSecretFile' | 'jwtKeyFile' | 'jwksUrl' | 'jwksCacheTtl' | 'jwtIssuer' | 'jwtAudience'
   | 'maxTokenLifetime' | 'jwtLeeway' | 'jwtCookie' | 'revokedTokens' | 'insecure'
-  | 'stateFile' | 'trytonListen' | 'webhookUrl' | 'webhookSecretFile'
+  | 'stateFile' | 'outbox' | 'trytonListen' | 'webhookUrl' | 'webhookSecretFile'
 
 /**
  * Returns the limits that each option sets. A new option does not compile until it has a row here, or is listed in
@@ -177,6 +177,7 @@ const limitsByOption = (options: Options): Record<Exclude<OptionName, DirectOpti
     presenceGrace: { core: { presenceGraceMs: toMs(options.presenceGrace) } },
     trackChannels: { core: { trackChannels: options.trackChannels } },
     trackUsers: { core: { trackUsers: options.trackUsers } },
+    webhookChannels: { core: { postsMessages: options.webhookChannels.length > 0 } },
     longPollTimeout: { http: { longPollTimeoutMs: toMs(options.longPollTimeout) } },
     maxStreamingConnections: {
       http: { maxStreamingConnections: options.maxStreamingConnections || httpDefaults.maxStreamingConnections },

@@ -3,7 +3,8 @@
 import { coreDefaults as core } from '../../core/options.js'
 import { httpDefaults as http } from '../http/limits.js'
 
-export type OptionKind = keyof Types | 'text' | 'file' | 'word' | 'choice' | 'address' | 'url' | 'servers' | 'auth'
+export type OptionKind =
+  keyof Types | 'text' | 'file' | 'word' | 'choice' | 'address' | 'url' | 'servers' | 'database' | 'auth'
 
 /**
  * Describes one option of a node: its type, default, valid range and help text. Internal limits become options only if
@@ -194,6 +195,8 @@ const publishing = {
     help: 'Maximum publishes and presence joins per second for each user. Clients without a user ID are limited per IP address. Each 4 KiB counts as one message. 0 means no limit.' },
   publishBurst: { kind: 'count', default: http.publishBurst, min: 1, max: 1_000_000_000,
     advanced: true, help: 'Burst size for --publish-rate, in messages. A larger batch is accepted only if the token bucket is full, and delays the next publish.' },
+  outbox: { kind: 'database', default: '', blank: true, masked: true,
+    help: 'PostgreSQL URL of the database whose table outbox the cluster relays.' },
   trytonListen: { kind: 'databases', default: [], masked: true,
     advanced: true, help: 'PostgreSQL URLs of trytond databases whose notifications this node publishes (repeatable).' },
 } as const satisfies Specs
@@ -211,7 +214,9 @@ const subscribing = {
   trackUsers: { kind: 'flag', default: core.trackUsers,
     help: 'Track which users are online, for occupancy queries and events.' },
   webhookUrl: { kind: 'url', default: '', blank: true, max: 2048,
-    help: 'URL to which the cluster posts occupancy events.' },
+    help: 'URL to which the cluster posts occupancy events, and the messages of --webhook-channels.' },
+  webhookChannels: { kind: 'patterns', default: [],
+    help: 'Post the messages of the channels that match these patterns, such as inbox:*, to --webhook-url.' },
   webhookSecretFile: { kind: 'file', reload: true, default: '', blank: true,
     help: 'File with the secret that signs webhooks. Secrets on additional lines also sign them, for rotation.' },
   longPollTimeout: { kind: 'seconds', default: http.longPollTimeoutMs / 1000, min: 0.1, max: 3600,

@@ -102,6 +102,10 @@ const sharedSettings: Readonly<Record<string, SharedSetting>> = {
     read: ({ webhookUrl, webhookSecretFile }, secrets) =>
       webhookUrl === '' ? undefined : [webhookUrl, readEntries(secrets, webhookSecretFile)],
   },
+  webhookChannels: {
+    name: '--webhook-channels',
+    read: ({ webhookUrl, webhookChannels }) => (webhookUrl === '' ? undefined : webhookChannels.toSorted()),
+  },
   jetstreamRetentionSeconds: {
     name: '--jetstream-retention-seconds',
     read: ({ jetstream, jetstreamRetentionSeconds }) => (jetstream === '' ? undefined : jetstreamRetentionSeconds),

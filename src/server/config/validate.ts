@@ -4,6 +4,7 @@
 
 import { parseRetentionRule } from '../../core/channels/retention-rules.js'
 import { computeMaxMembers } from '../../core/cluster/quorum.js'
+import { tracksOccupancy } from '../../core/options.js'
 import { didYouMean } from '../../shared/did-you-mean.js'
 import { refuseOption } from '../../shared/errors.js'
 import { isOrigin } from '../http/access/cors.js'
@@ -209,6 +210,11 @@ export const kinds: { readonly [Name in OptionKind]: KindRules } = {
     `rules such as answer:*=100000, user:*=100:24h, state:*=newest, sensor:*=newest:30d or pos:*=ephemeral:30s, ${patternAdvice}`,
   ),
   patterns: createListRules('pattern', isPattern, `channel patterns such as feed:*, ${patternAdvice}`),
+  database: {
+    placeholder: 'url',
+    isValid: (value) => isText(value) && isDatabase(value),
+    rule: () => 'a URL such as postgresql://user@host/database',
+  },
   databases: createListRules('url', isDatabase, 'URLs such as postgresql://user@host/database'),
 }
 
@@ -305,8 +311,9 @@ const refuseIncompleteTls = ({ tlsCert, tlsKey, peerCa }: Options): void => {
     refuse('peerCa', 'needs tlsCert and tlsKey: nodes authenticate each other with their certificates')
 }
 
-/** Throws unless the webhook URL and secret are given together, and users or channels are tracked for the webhooks. */
-const refuseIncompleteWebhooks = ({ webhookUrl, webhookSecretFile, trackUsers, trackChannels }: Options): void => {
+/** Throws unless the webhook URL and secret are given together, and there is something to post. */
+const refuseIncompleteWebhooks = (options: Options): void => {
+  const { webhookUrl, webhookSecretFile, webhookChannels } = options
   const hasUrl = webhookUrl !== ''
   const hasSecret = webhookSecretFile !== ''
   if (hasUrl !== hasSecret)
@@ -314,8 +321,10 @@ const refuseIncompleteWebhooks = ({ webhookUrl, webhookSecretFile, trackUsers, t
       'webhookUrl',
       'and webhookSecretFile must be set together: give both --webhook-url and --webhook-secret-file',
     )
-  const tracksOccupancy = trackUsers || trackChannels.length > 0
-  if (hasUrl && !tracksOccupancy) refuse('webhookUrl', 'has no effect without --track-users or --track-channels')
+  const postsMessages = webhookChannels.length > 0
+  if (hasUrl && !postsMessages && !tracksOccupancy(options))
+    refuse('webhookUrl', 'has no effect without --track-users or --track-channels, or --webhook-channels')
+  if (postsMessages && !hasUrl) refuse('webhookChannels', 'has no effect without --webhook-url')
 }
 
 const jwtKeys = ['jwtSecret', 'jwtSecretFile', 'jwtKeyFile', 'jwksUrl'] as const

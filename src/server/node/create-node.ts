@@ -9,8 +9,8 @@ import type { Options } from '../config/options.js'
 import { withholdsPeerPort } from '../config/peer-port.js'
 import { readSecrets } from '../config/secrets.js'
 import { resolveOptions } from '../config/validate.js'
-import { loadPg } from '../protocols/tryton/index.js'
 import { parseAddress } from '../runtime/address.js'
+import { loadPg } from '../runtime/postgres.js'
 import { type NodeParts, NodeRuntime } from './node.js'
 
 /**
@@ -71,7 +71,7 @@ export const startWith = async (
   // Bun replaces the `ws` package by an implementation that reorders the frames between nodes.
   if (process.versions['bun'])
     refuseOption('a node cannot run on Bun: start it with Node.js, and connect with carillon/client')
-  if (options.trytonListen.length > 0) await loadPg()
+  if (options.outbox !== '' || options.trytonListen.length > 0) await loadPg()
   const limits = limitsFor(options, overrides ?? JSON.parse(process.env[limitsVariable] || '{}'))
   const createTransport = await loadTransport(options, limits, parts)
   const secrets = parts.secrets ?? { ...(await readSecrets(options)), ...(localSecret && { localSecret }) }

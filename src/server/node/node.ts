@@ -37,6 +37,7 @@ import { AlignedInterval, clock, random } from '../runtime/clock.js'
 import { reservePort, resolveAddresses } from '../runtime/listening.js'
 import { LoadMeter } from '../runtime/load-meter.js'
 import { ClientPort } from './client-port.js'
+import { Connectors } from './connectors.js'
 import { endSubscribers, handOver, isOnlySource, noticeMs, releaseMs, reportDiscarded, waitUntil } from './drain.js'
 import { LiveConfig } from './live-config.js'
 import { createLogger, logReport, type ProgramLogger } from './logger.js'
@@ -45,7 +46,6 @@ import { Monitor } from './monitor.js'
 import { hasOwnLimit, openFilesLimit, processMemory } from './process-memory.js'
 import { StateFile } from './state-file.js'
 import { StepLoop } from './step-loop.js'
-import { WebhookSender } from './webhooks.js'
 
 /**
  * The role of one process in a node with `--workers`. The main process (`member`) takes part in the cluster, and serves
@@ -106,7 +106,7 @@ export class NodeRuntime implements NodeHandle {
   readonly #loop: StepLoop
   readonly #loadMeter = new LoadMeter()
   #engine: Engine | undefined
-  #webhooks: WebhookSender | undefined
+  #connectors: Connectors | undefined
   /** Base URL for clients. It is known once the ports are open. */
   url = ''
   /** Where the peer port listens. It is known once the ports are open. */
@@ -278,7 +278,7 @@ export class NodeRuntime implements NodeHandle {
     const failure = this.stateFile?.failure
     const aheadMs = this.#authenticator?.signerAheadMs ?? 0
     const signerSkew = aheadMs > 0 ? describeSkew(aheadMs) : undefined
-    const failures = [engine.warnings, failure, this.#webhooks?.failure, signerSkew].flatMap((each) => each ?? [])
+    const failures = [engine.warnings, failure, this.#connectors?.failures, signerSkew].flatMap((each) => each ?? [])
     const warnings = [...this.#transport.warnings, ...this.config.warnings, ...ofMonitor, ...failures]
 
     const feeds = this.#bridges.map((bridge) => bridge.status)
@@ -287,11 +287,11 @@ export class NodeRuntime implements NodeHandle {
     const unreached = engine.ready ? [] : (this.#transport.unreached ?? [])
     return {
       ...engine,
-      counters: { ...engine.counters, ...this.#transport.counters },
+      counters: { ...engine.counters, ...this.#transport.counters, ...this.#connectors?.counters },
       gauges: {
         ...engine.gauges,
         ...this.config.gauges,
-        ...this.#webhooks?.gauges,
+        ...this.#connectors?.gauges,
         ...processGauges(),
         skew,
         failover_shortfall: shortfall,
@@ -415,11 +415,11 @@ export class NodeRuntime implements NodeHandle {
     const leftMs = (): number => (this.hasFailed ? 0 : Math.max(0, end - performance.now()))
     const waitMs = this.announceStop()
     if (waitMs > 0) await sleep(waitMs)
+    await this.#connectors?.close(leftMs() / 4)
     if (isOnlySource(this)) end += await handOver(this, leftMs() - releaseMs)
 
     this.#isDraining = true
     this.monitor.stop()
-    this.#webhooks?.close()
     for (const bridge of this.#bridges) bridge.close()
 
     // Publish the occupancy heartbeat `stopped`. Without it, the other processes would take this stop for a crash, and
@@ -474,7 +474,7 @@ export class NodeRuntime implements NodeHandle {
 
   /**
    * Creates the engine and restores its saved state. Then starts everything that needs it: the transport, the step
-   * loop, the monitor, webhooks and the bridges to Tryton's databases.
+   * loop, the monitor, the connectors and the bridges to Tryton's databases.
    */
   #startEngine(): void {
     const { name, address, url } = this
@@ -501,8 +501,9 @@ export class NodeRuntime implements NodeHandle {
     // Workers run no monitor, because the main process reports and balances for the whole node.
     if (!isWorker) {
       this.monitor.start()
-      const hasWebhook = this.config.options.webhookUrl !== ''
-      if (engine.occupancy && hasWebhook) this.#webhooks = new WebhookSender(this, engine.occupancy)
+      const listTenants = async (): Promise<readonly string[]> =>
+        this.#transport.listTenants?.() ?? engine.channels.flatMap((channels) => channels.listTenants())
+      this.#connectors = new Connectors(this.http.server, this.config, listTenants)
     }
     for (const bridge of this.#bridges) bridge.start()
   }

@@ -167,8 +167,7 @@ export class Workers implements Siblings {
     // have.
     const name = `${node.name} ${worker.name}`.slice(-(specOf('name').max ?? missing()))
     const listen = formatAddress({ ...checkAddress(options.listen), port: node.http.port })
-    // Only the main process, and no worker, opens the admin and health ports, and connects to the databases of Tryton
-    // (an ERP system).
+    // Only the main process, and no worker, opens the admin and health ports, and connects to databases.
     const workerOptions = {
       ...options,
       name,
@@ -176,6 +175,7 @@ export class Workers implements Siblings {
       adminListen: '',
       healthListen: '',
       stateFile: '',
+      outbox: '',
       trytonListen: [],
     }
     const role = { part: 'worker', member, processes: this.#processes.length + 1 } as const

@@ -10,6 +10,7 @@ import { examineTryton, NoResponseError } from '../../server/protocols/tryton/in
 import { type DoctorFinding, describeNoLink, failure, ok, warning } from '../../shared/diagnosis.js'
 import { parseJson } from '../../shared/parse-json.js'
 import { awaitOutcome, readUserToken, requestCluster } from './client.js'
+import { checkOutbox } from './doctor-outbox.js'
 import { createClientCommand, localServers, parseServers, type ServerFlags } from './flags.js'
 import { countMembers, formatClockWarning, formatQuorumWarning, hintAtLostQuorum, listUnlinked } from './status.js'
 import { CommandError, print } from './terminal.js'
@@ -464,6 +465,7 @@ export const examineCluster = async ({ server, tenant, timeout }: ServerFlags): 
     ...checkMachines(reports),
     ...reports.flatMap(checkFailover),
     ...reports.flatMap(checkQuotas),
+    ...checkOutbox(reports),
     ...checkVersions(reports),
     ...describeCapacities(reports),
     ...checkSecrets(reports),

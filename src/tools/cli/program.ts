@@ -13,6 +13,7 @@ export const commands: Commands = {
   start: () => import('./start.js'),
   cluster: () => import('./cluster.js'),
   config: () => import('./config.js'),
+  'outbox-schema': () => import('./outbox-schema.js'),
   publish: () => import('./publish.js'),
   subscribe: () => import('./subscribe.js'),
   presence: () => import('./presence.js'),
@@ -34,7 +35,7 @@ export const commands: Commands = {
 
 /** The headings of `carillon --help`. Commands that are not listed here appear under "Other commands". */
 const groups = Object.entries({
-  'Server commands:': ['start', 'cluster', 'config'],
+  'Server commands:': ['start', 'cluster', 'config', 'outbox-schema'],
   'Messaging commands:': ['publish', 'subscribe', 'presence', 'occupancy', 'history', 'notify'],
   'Monitoring commands:': ['status', 'top', 'clients', 'health', 'doctor'],
   'Admin commands:': ['token', 'revoke', 'purge', 'remove'],

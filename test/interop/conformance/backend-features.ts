@@ -3,9 +3,12 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { isDeepStrictEqual } from 'node:util'
 import type { Test } from 'tap'
+import { signToken } from '../../../src/index.js'
 import { connect, type Presence } from '../../../src/sdk/client/index.js'
 import type { NodeRuntime } from '../../../src/server/node/node.js'
 import { type Backend, startAlone } from '../../support/backends.js'
+import { startMessageEndpoint } from '../../support/message-webhooks.js'
+import { jwtSecret } from '../../support/occupancy.js'
 import { ask, expectStatus } from '../../support/request.js'
 import { unhurried } from '../../support/unhurried.js'
 import { until } from '../../support/until.js'
@@ -184,6 +187,26 @@ export const backendFeatures: Readonly<Record<string, (t: Test, backend: Backend
       return shown.length === 2 && shown
     })
     t.strictSame(versions, listed)
+  },
+
+  'messages of all tenants are posted in order, through a restart of the sender': async (t, backend) => {
+    const endpoint = await startMessageEndpoint(t)
+    const nodes = await backend.startNodes(t, 3, { ...endpoint.options, auth: 'jwt', jwtSecret, drainTimeout: 2 })
+    const [sender, other] = nodes.toSorted((a, b) => (a.id < b.id ? -1 : 1)) as Pair
+    const tenants = ['main', 'a shop', 'ä'.repeat(100)]
+    const token = await signToken({ sub: 'ann', publish: '*', tenants: '*' }, jwtSecret)
+    const clients = tenants.map((tenant) => connect({ ...unhurried, servers: [other.url], tenant, token }))
+    t.teardown(() => Promise.all(clients.map((bus) => bus.close())))
+    const publishEverywhere = async (n: number, times: number): Promise<void> => {
+      for (const bus of clients) await bus.publish('inbox:1', { n })
+      await until(`${n} is posted`, () => tenants.every((tenant) => endpoint.seenIn(tenant).length >= times))
+    }
+    await publishEverywhere(1, 2)
+    await until('the sender has the responses', () => sender.status().counters.webhook_messages === 3)
+    await sender.close()
+    await publishEverywhere(2, 3)
+    for (const tenant of tenants) t.strictSame(endpoint.seenIn(tenant), ['no_position', 1, 2], tenant)
+    t.strictSame([...new Set(endpoint.events.flatMap(({ sender }) => sender ?? []))], ['ann'])
   },
 
   'webhooks report the subscribers of all nodes, and another node takes over from the sender': async (t, backend) => {

@@ -28,7 +28,7 @@ const places = {
   'server/node/client-port.ts': ['http_connections$:', '{ capacity_memory$ = 0'],
   'server/node/live-config.ts': ["'peer_ca_seconds$'"],
   'server/node/node.ts': ['failover_shortfall$:', 'state_file_failing$:', 'uptime_seconds$:', 'resident_bytes$:'],
-  'server/node/webhooks.ts': ['webhook_failing$:'],
+  'server/node/connectors.ts': ['webhook_failing$:'],
   'server/protocols/tryton/authenticator.ts': ['auth_failures$:'],
 }
 

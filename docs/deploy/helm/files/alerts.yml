@@ -166,8 +166,30 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: Webhooks cannot be delivered
-          description: Your backend does not learn who is online. The cluster keeps retrying, and `carillon doctor` has the reason.
+          description: Your backend receives no online status or no messages. The cluster keeps retrying, and `carillon doctor` has the reason.
           runbook_url: docs/operations/runbooks.md#carillonwebhookfailing
+      - alert: CarillonWebhookGaps
+        expr: sum by (namespace, job) (increase(carillon_webhook_gaps_total{job!=""}[15m])) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: Messages were gone before they could be posted as webhooks
+          description: Your backend has received a gap. The log event webhook_gap has the tenant and the reason.
+          runbook_url: docs/operations/runbooks.md#carillonwebhookgaps
+      - alert: CarillonOutboxFailing
+        expr: max by (namespace, job) (carillon_outbox_failing{job!=""}) == 1
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: The outbox is blocked, or a node cannot use its database
+          description: The rows wait in the table. The nodes keep retrying, and `carillon doctor` has the reason.
+          runbook_url: docs/operations/runbooks.md#carillonoutboxfailing
+      - alert: CarillonOutboxRefused
+        expr: max by (namespace, job) (carillon_outbox_marked_rows{job!=""}) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: Rows of the outbox were refused
+          description: They have not taken effect, and their column error says why. Later rows go on.
+          runbook_url: docs/operations/runbooks.md#carillonoutboxrefused
       - alert: CarillonTrytonLost
         expr: carillon_tryton_listening{job!=""} == 0
         for: 1m

@@ -45,6 +45,7 @@ import {
   store,
   type TenantResult,
 } from './streams.js'
+import { listTenants } from './tenants.js'
 import { restoreValues, saveValues } from './values.js'
 
 /** The delay before the next attempt if the initial connection to NATS fails. */
@@ -123,6 +124,11 @@ class JetStreamTransport implements ClusterTransport {
   /** Applies reloaded certificates and credentials. An open connection is kept; the next connection uses them. */
   applyConfig(tls: Tls | undefined, natsLogin?: NatsLogin): void {
     this.#secrets = { tls, natsLogin }
+  }
+
+  async listTenants(): Promise<readonly string[]> {
+    if (!this.#access) throw new Error('there is no connection to NATS')
+    return await listTenants(this.#access, this.#prefix)
   }
 
   createEngine(options: CoreOptions): Engine {

@@ -237,7 +237,7 @@ export const fetchInfoFromLeader = async (
 const hasLeader = ({ config, cluster }: StreamInfo): boolean => config.num_replicas === 1 || Boolean(cluster?.leader)
 
 /**
- * The size limit of a JetStream stream of presence leases or of revocations, as a fraction of the limit of a message
+ * The size limit of a JetStream stream of presence leases, revocations or positions, as a fraction of the limit of a message
  * stream. It can be small, because only the latest lease of each room member matters, and revocations are saved as last
  * values.
  */
@@ -250,7 +250,7 @@ const leaseShare = 1 / 8
 const limitsOf = (options: JetStreamOptions, tenant: string): Partial<StreamConfig> => {
   const max_age = ageMsOf(options, tenant) * nanosPerMs
   const kind = kindOf(tenant)
-  const isSmall = kind === 'leases' || kind === 'revocations' || tenant === valueTenantOf(revocationTenant)
+  const isSmall = kind === 'values' ? tenant === valueTenantOf(revocationTenant) : kind !== 'public'
   const max_bytes = Math.ceil(options.jetstreamRetentionBytes * (isSmall ? leaseShare : 1))
   if (kind === 'values') return { max_age, max_bytes, max_msgs_per_subject: 1, discard: 'new' }
   return { max_age, max_bytes, duplicate_window: Math.min(max_age, options.duplicateWindowMs * nanosPerMs) }

@@ -183,3 +183,19 @@ export const inProcess = (server: HttpServer): OpenIo => {
     return { abort: () => request.abandon() }
   }
 }
+
+type Post = { readonly path: string; readonly body: string }
+type Reply = { readonly status: number; readonly text: string }
+
+/** Returns a function that posts JSON to the node's own routes, with the same trust as `inProcess`. */
+export const createInProcessPost = (server: HttpServer): ((request: Post) => Promise<Reply>) => {
+  const open = inProcess(server)
+  const headers = { 'content-type': 'application/json' }
+  return ({ path, body }) =>
+    new Promise((resolve) => {
+      const url = inProcessUrl + path
+      open({ type: 'fetch', io: 0, url, method: 'POST', headers, body, isStream: false }, (input) => {
+        if (input.type === 'response') resolve(input.reply)
+      })
+    })
+}

@@ -10,6 +10,7 @@ import { getErrorMessage } from '../../../shared/error-message.js'
 import { NodeError } from '../../../shared/errors.js'
 import type { HttpOptions } from '../../http/limits.js'
 import { JsonReader } from '../../json/reader.js'
+import { computeReconnectMs, createPgClient } from '../../runtime/postgres.js'
 import { itemFields, toNewMessage } from '../publishing.js'
 import { PublishQueue, type PublishQueueDependencies, publishQueueDefaults } from './publish-queue.js'
 
@@ -40,21 +41,6 @@ export interface DatabaseBridgeDependencies extends Pick<PublishQueueDependencie
   readonly http: HttpOptions
   readonly random: () => number
   readonly options: DatabaseBridgeOptions
-}
-
-/**
- * Loads the package `pg`. It is optional and needed only with `--tryton-listen`, so bundlers must not follow the
- * import. Tests pass their own `load`.
- */
-export const loadPg = async (
-  load = (name: string): Promise<{ default: typeof pg }> => import(/* webpackIgnore: true */ name),
-): Promise<typeof pg> => {
-  try {
-    return (await load('pg')).default
-  } catch (error) {
-    const advice = 'run "npm install pg", with --global if Carillon is installed globally'
-    throw new NodeError('bad_option', `--tryton-listen needs a missing package: ${advice}`, { cause: error })
-  }
 }
 
 /** The PostgreSQL channel on which trytond sends its bus messages with NOTIFY. */
@@ -251,15 +237,7 @@ export class DatabaseBridge {
    */
   async #createClient(socket: Socket): Promise<pg.Client> {
     const { options } = this.#dependencies
-    const { Client } = await loadPg()
-    const client = new Client({
-      connectionString: this.#url,
-      application_name: 'carillon',
-      keepAlive: true,
-      stream: () => socket,
-      connectionTimeoutMillis: options.connectMs,
-      query_timeout: options.responseTimeoutMs,
-    })
+    const client = await createPgClient(this.#url, socket, options)
     client.on('error', (error) => this.#reconnect(socket, error.message))
     client.on('end', () => this.#reconnect(socket, 'the connection was closed'))
     client.on('notification', ({ channel: name, payload = '' }) => {
@@ -300,10 +278,7 @@ export class DatabaseBridge {
     }
   }
 
-  /**
-   * Abandons the PostgreSQL connection on this socket, and reconnects after a random delay. All nodes lose their
-   * database connection at the same moment, and should not all retry together.
-   */
+  /** Abandons the PostgreSQL connection on this socket, and reconnects after a random delay. */
   #reconnect(socket: Socket, why: string): void {
     if (socket !== this.#socket) return
     this.#hangUp()
@@ -318,11 +293,9 @@ export class DatabaseBridge {
       this.#dependencies.report({ event: 'tryton_lost', detail: { database: this.database, reason: why } })
     }
 
-    const { first, max } = this.#dependencies.options.reconnectMs
-    const backoffMs = Math.min(max, first * 2 ** this.#failures)
-    const jitter = 0.5 + this.#dependencies.random() / 2
+    const pauseMs = computeReconnectMs(this.#dependencies.options, this.#failures, this.#dependencies.random)
     this.#failures++
-    this.#timer = setTimeout(() => void this.#connect(), backoffMs * jitter)
+    this.#timer = setTimeout(() => void this.#connect(), pauseMs)
   }
 }
 

@@ -4,7 +4,7 @@
 //   notifications of PostgreSQL with `createBridges` (`--tryton-listen`).
 // - `carillon doctor --tryton` calls `examineTryton`, and `carillon notify` calls `toNotificationMessages`.
 export { TrytondAuthenticator } from './authenticator.js'
-export { createBridges, type DatabaseBridge, loadPg } from './database-bridge.js'
+export { createBridges, type DatabaseBridge } from './database-bridge.js'
 export { examineTryton, NoResponseError } from './doctor.js'
 export { type Notification, toNotificationMessages } from './notification.js'
 export { trytonRoutes } from './routes.js'
