@@ -126,7 +126,9 @@ export class Mix {
       received.some(({ isEphemeral, text }) => isEphemeral && text.length > 2000),
       `${name}: ephemeral ones arrive`,
     )
-    t.ok(received.length < this.#sent.length, `${name}: and some are dropped`)
+    // A client that resumes gets the newest ephemeral messages again.
+    const distinct = new Set(received.map(({ n }) => n))
+    t.ok(distinct.size < this.#sent.length, `${name}: and some are dropped`)
   }
 
   get #connections() {
