@@ -45,4 +45,5 @@ ALTER TABLE outbox
 ALTER TABLE outbox
 ${Object.entries(constraints).map(formatConstraint).join(',\n')};
 
-CREATE INDEX IF NOT EXISTS outbox_pending ON outbox (id) WHERE error IS NULL;`
+CREATE INDEX IF NOT EXISTS outbox_pending ON outbox (id) WHERE error IS NULL;
+CREATE INDEX IF NOT EXISTS outbox_marked ON outbox (id) WHERE error IS NOT NULL;`

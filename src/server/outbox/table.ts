@@ -46,16 +46,23 @@ export interface Backlog {
 /** The columns that a table may lack, with the values that apply then. */
 const optionalColumns = { action: "'publish'", tenant: "'main'", user_id: 'NULL' }
 
+/** Without it, a statement that waits for a lock would keep its session after the node has given up and reconnected. */
+const formatTimeout = (): string => `SET LOCAL statement_timeout = ${tableLimits.responseTimeoutMs}`
+
 /** Overrides the database's defaults, for one transaction only, because a pooler may pass the session on. */
 const formatBegin = (): string => `
   BEGIN ISOLATION LEVEL READ COMMITTED, READ WRITE;
   SET LOCAL idle_in_transaction_session_timeout = ${tableLimits.takeoverMs};
-  SET LOCAL statement_timeout = ${tableLimits.responseTimeoutMs};
+  ${formatTimeout()};
   SET LOCAL row_security = off;
+  SET LOCAL enable_sort = off;
   SET LOCAL jit = off`
 
 /** Fails without a permission. A relay that could publish rows but not delete them would repeat them for ever. */
 const checkPermissions = 'DELETE FROM outbox WHERE false; UPDATE outbox SET error = NULL WHERE false'
+
+/** The lock names the table, because other schemas of the database may have the outboxes of other clusters. */
+const tryLock = "pg_try_advisory_xact_lock(hashtext('outbox'), 'outbox'::regclass::oid::integer)"
 
 const formatWait = (intervalMs: number): string => `
   DO $$ DECLARE deadline timestamptz := clock_timestamp() + interval '${tableLimits.waitMs} ms'; BEGIN
@@ -121,9 +128,10 @@ export class OutboxTable {
   }
 
   async count(): Promise<Backlog> {
-    const { rows } = await this.#query<Backlog>(`
+    const select = `
       SELECT ${formatCount('error IS NULL')} AS pending, ${formatCount('error IS NOT NULL')} AS marked,
-        (SELECT min(id)::text FROM outbox WHERE error IS NULL) AS "firstId"`)
+        (SELECT min(id)::text FROM outbox WHERE error IS NULL) AS "firstId"`
+    const { rows } = await this.#query<Backlog>(formatTimeout(), select)
     return rows[0] as Backlog
   }
 
@@ -136,7 +144,7 @@ export class OutboxTable {
     const lock = await this.#query<{ carillon_has_lock: boolean }>(
       formatBegin(),
       checkPermissions,
-      `SELECT outbox.*, pg_try_advisory_xact_lock(hashtext('outbox')) AS carillon_has_lock
+      `SELECT outbox.*, ${tryLock} AS carillon_has_lock
        FROM (SELECT) AS one LEFT JOIN outbox ON false`,
     )
     if (!lock.rows[0]?.carillon_has_lock) return undefined

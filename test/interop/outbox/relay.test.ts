@@ -1,6 +1,7 @@
 // The relay of whole nodes in this process, against a real PostgreSQL.
 import { Socket } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
+import type pg from 'pg'
 import tap, { type Test, test } from 'tap'
 import { signToken } from '../../../src/index.js'
 import { connect } from '../../../src/sdk/client/index.js'
@@ -11,6 +12,7 @@ import { OutboxTable, tableLimits } from '../../../src/server/outbox/table.js'
 import type { Report } from '../../../src/shared/report.js'
 import { examineCluster } from '../../../src/tools/cli/doctor.js'
 import { mesh } from '../../support/backends.js'
+import { compare } from '../../support/compare.js'
 import { jwtSecret } from '../../support/occupancy.js'
 import { TcpProxy } from '../../support/tcp-proxy.js'
 import { embed, startNode, startNodes, type TestOptions } from '../../support/test-nodes.js'
@@ -46,6 +48,12 @@ const prepare = async (t: Test, schema?: string, options: TestOptions = {}) => {
   const reports: Report[] = []
   node.report = (report) => void reports.push(report)
   return { ...database, node, reports, ...(await subscribe(t, node)) }
+}
+
+const openTable = (t: Test, url: string): Promise<OutboxTable> => {
+  const socket = new Socket()
+  t.teardown(() => socket.destroy())
+  return OutboxTable.connect(url, socket)
 }
 
 const warns = (node: NodeRuntime, pattern: RegExp): Promise<boolean> =>
@@ -257,12 +265,7 @@ test('a node without a majority leaves the rows to others', async (t) => {
 
 test('a batch ends at its limits, and only one connection has the lock', async (t) => {
   const { url, db } = await createDatabase(t)
-  const open = (): Promise<OutboxTable> => {
-    const socket = new Socket()
-    t.teardown(() => socket.destroy())
-    return OutboxTable.connect(url, socket)
-  }
-  const [table, other] = [await open(), await open()]
+  const [table, other] = [await openTable(t, url), await openTable(t, url)]
   const read = async (count: number, bytes: number): Promise<number | undefined> => {
     const message = { text: 'x'.repeat(bytes) }
     await db.query('TRUNCATE outbox')
@@ -275,13 +278,43 @@ test('a batch ends at its limits, and only one connection has the lock', async (
   t.equal(await read(10, 400_000), 3)
   t.equal(await read(tableLimits.maxCount + 1, 1), tableLimits.batchRows)
   t.match(await table.count(), { pending: tableLimits.maxCount, marked: 0 })
+  await db.query('ANALYZE outbox')
+  const { rows: plan } = await db.query('EXPLAIN SELECT FROM outbox WHERE error IS NOT NULL')
+  t.notMatch(JSON.stringify(plan), 'Seq Scan', 'counting the marked rows does not read the backlog')
+})
+
+test('a batch reads each row once, also from a table without statistics', async (t) => {
+  const fill = "INSERT INTO outbox (channel, message) SELECT 'a', '{}' FROM generate_series(1, 500)"
+  const { url } = await createDatabase(t, `${firstTable}; ${fill}`)
+  const table = await openTable(t, url)
+  t.equal((await table.read(1, 1000))?.length, 500)
+  const session: pg.Client = Reflect.get(table, 'client')
+  const { rows } = await session.query(`SELECT (seq_tup_read + idx_tup_fetch)::integer AS count
+    FROM pg_stat_xact_user_tables WHERE relname = 'outbox'`)
+  compare(t, rows[0].count, '<', 600)
+})
+
+test('the outboxes of two schemas have a lock each', async (t) => {
+  const staging = `CREATE SCHEMA staging; SET search_path = staging; ${outboxSchema} ${insert(2)}`
+  const { url } = await createDatabase(t, `${outboxSchema} ${insert(1)} ${staging}`)
+  const [table, other] = [await openTable(t, url), await openTable(t, `${url}?options=-csearch_path%3Dstaging`)]
+  t.match(await table.read(1, 1000), [{ message: '{"n": 1}' }])
+  t.match(await other.read(1, 1000), [{ message: '{"n": 2}' }])
+})
+
+test('a count that waits for a lock leaves no session behind', async (t) => {
+  const { url, db } = await createDatabase(t)
+  const table = await openTable(t, url)
+  await db.query('BEGIN; LOCK outbox')
+  await t.rejects(table.count(), /timeout/)
+  const waiting = `SELECT FROM pg_locks JOIN pg_database ON oid = database
+    WHERE NOT granted AND datname = current_database()`
+  await until('PostgreSQL ends the statement', async () => (await db.query(waiting)).rowCount === 0)
 })
 
 test('a slow request keeps the lock, and no request follows its loss', async (t) => {
   const { url, db } = await createDatabase(t, `${outboxSchema} ${insert(1)}`)
-  const socket = new Socket()
-  t.teardown(() => socket.destroy())
-  const table = await OutboxTable.connect(url, socket)
+  const table = await openTable(t, url)
   const locks = `SELECT FROM pg_locks JOIN pg_database ON oid = database
     WHERE locktype = 'advisory' AND datname = current_database()`
   await table.read(1, 1000)
