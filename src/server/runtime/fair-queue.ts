@@ -83,11 +83,18 @@ export class FairQueue {
   /** Resolves when `#release` has given this task a slot. Rejects if the signal aborts first. */
   #wait(groups: readonly string[], signal: AbortSignal): Promise<void> {
     return new Promise((resolve, reject) => {
-      const waiting = { groups, start: resolve }
+      const abort = (): void => {
+        this.#waiting.delete(waiting)
+        reject(signal.reason)
+      }
+      // One signal may serve millions of tasks, so each removes its listener.
+      const start = (): void => {
+        signal.removeEventListener('abort', abort)
+        resolve()
+      }
+      const waiting = { groups, start }
       this.#waiting.add(waiting)
-      signal.addEventListener('abort', () => {
-        if (this.#waiting.delete(waiting)) reject(signal.reason)
-      })
+      signal.addEventListener('abort', abort)
     })
   }
 

@@ -1,3 +1,4 @@
+import { getEventListeners } from 'node:events'
 import { test } from 'tap'
 import { FairQueue, QueueFullError } from '../../../../src/server/runtime/fair-queue.js'
 
@@ -53,6 +54,13 @@ test('a task that ends, fails or waits too long frees its slot', async (t) => {
   await first
   t.strictSame(tasks.started, ['first'])
   t.equal(await queue.run(['a'], never(), async () => 5), 5)
+})
+
+test('a task that has waited leaves no listener on its signal', async (t) => {
+  const queue = new FairQueue(1, 100)
+  const signal = never()
+  await Promise.all(['a', 'b', 'c'].map((group) => queue.run([group], signal, async () => {})))
+  t.equal(getEventListeners(signal, 'abort').length, 0)
 })
 
 test('a group may queue at most half of the tasks', async (t) => {
