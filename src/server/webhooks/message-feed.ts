@@ -16,11 +16,10 @@ export interface FeedContext {
   readonly channels: readonly string[]
   /** How long a read waits for messages. It then returns a current cursor. */
   readonly waitMs: number
-  readonly signal: AbortSignal
   read(query: PageQuery): Promise<Delivery>
   createEndpoint(): Endpoint
   /** Runs a task when it is the tenant's turn to make a request. */
-  inTurn(tenant: string, task: () => Promise<void>): Promise<void>
+  inTurn(tenant: string, signal: AbortSignal, task: () => Promise<void>): Promise<void>
   onAccepted(tenant: string, batch: MessageBatch): void
   report(report: Report): void
 }
@@ -42,6 +41,7 @@ export class MessageFeed {
   #failures = 0
   #pauseMs = 0
   readonly #endpoint: Endpoint
+  readonly #closed = new AbortController()
 
   constructor(
     readonly tenant: string,
@@ -53,11 +53,14 @@ export class MessageFeed {
     this.#endpoint = context.createEndpoint()
   }
 
-  /** Posts messages until the signal aborts. */
+  /** Aborts the current request, and ends `run`. */
+  close(): void {
+    this.#closed.abort()
+    this.#endpoint.close()
+  }
+
   async run(): Promise<void> {
-    const { signal } = this.context
-    const close = (): void => this.#endpoint.close()
-    signal.addEventListener('abort', close)
+    const { signal } = this.#closed
     while (!signal.aborted) {
       this.#pauseMs = 0
       try {
@@ -73,7 +76,7 @@ export class MessageFeed {
   async #postNext(): Promise<void> {
     const first = await this.#read({ limit: 1, waitMs: this.context.waitMs })
     if (first.messages.length === 0 && !first.gap) this.#advance(first.cursor)
-    else await this.context.inTurn(this.tenant, () => this.#postPage())
+    else await this.context.inTurn(this.tenant, this.#closed.signal, () => this.#postPage())
   }
 
   #read(query: Pick<PageQuery, 'limit' | 'waitMs'>): Promise<Delivery> {
@@ -93,9 +96,9 @@ export class MessageFeed {
     const batch = createBatch(this.tenant, page, this.position !== undefined)
     if (!batch) return this.#advance(page.cursor)
 
-    this.context.signal.throwIfAborted()
+    this.#closed.signal.throwIfAborted()
     const result = await this.#endpoint.post(batch)
-    this.context.signal.throwIfAborted()
+    this.#closed.signal.throwIfAborted()
     if (result.status >= 200 && result.status < 300) this.#accept(batch)
     else this.#retry(batch, result)
   }

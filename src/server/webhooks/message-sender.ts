@@ -1,6 +1,5 @@
 // Posts the messages of `--webhook-channels` while this node is the sender of webhooks: finds the tenants, runs a feed
 // for each, and saves their positions. README.md has the rules.
-import { setMaxListeners } from 'node:events'
 import { patternName } from '../../core/channels/names.js'
 import type { CounterValues } from '../../core/metric-names.js'
 import type { OccupancyTracker } from '../../core/occupancy/tracker.js'
@@ -34,7 +33,6 @@ export interface SenderContext extends PageContext {
 
 /** A period in which this node is the sender. */
 interface Term {
-  readonly abort: AbortController
   readonly context: FeedContext
   readonly feeds: Map<string, MessageFeed>
   /** When the positions of all feeds were last saved. */
@@ -86,7 +84,7 @@ export class MessageSender {
   }
 
   #endTerm(): void {
-    this.#term?.abort.abort()
+    for (const feed of this.#term?.feeds.values() ?? []) feed.close()
     this.#term = undefined
     this.#failure = undefined
   }
@@ -107,8 +105,24 @@ export class MessageSender {
     await this.#savePositions(term)
 
     // The default tenant needs no discovery, so that its first message is not late.
-    const tenants = ['main', ...(await this.context.listTenants())]
-    for (const tenant of tenants) this.#follow(term, tenant)
+    const tenants = new Set(['main', ...(await this.context.listTenants())])
+    if (term !== this.#term) return
+    for (const tenant of tenants.difference(term.feeds)) {
+      this.#makeRoom(term, tenants)
+      this.#follow(term, tenant)
+    }
+  }
+
+  /** Makes room for one more feed, by closing those of tenants that have no messages any more. Throws if that fails. */
+  #makeRoom({ feeds }: Term, usedTenants: ReadonlySet<string>): void {
+    const { maxTenants } = senderLimits
+    while (feeds.size >= maxTenants) {
+      // A feed that fails may still owe the endpoint a gap.
+      const idle = feeds.values().find(({ tenant, failure }) => !usedTenants.has(tenant) && !failure)
+      if (!idle) throw new Error(`only the messages of ${maxTenants} tenants are posted`)
+      idle.close()
+      feeds.delete(idle.tenant)
+    }
   }
 
   /** Continues from the positions of the previous sender. Resolves with undefined if this node has lost its role. */
@@ -116,24 +130,20 @@ export class MessageSender {
     const positions = await readPositions((query) => readPage(this.context, query))
     if (!this.isSender) return undefined
 
-    const abort = new AbortController()
-    setMaxListeners(0, abort.signal)
-    const context = this.#createFeedContext(abort.signal)
-    this.#term = { abort, context, feeds: new Map(), renewedMs: Number.NEGATIVE_INFINITY }
+    this.#term = { context: this.#createFeedContext(), feeds: new Map(), renewedMs: Number.NEGATIVE_INFINITY }
     for (const [tenant, position] of positions) this.#follow(this.#term, tenant, position)
     return this.#term
   }
 
-  #createFeedContext(signal: AbortSignal): FeedContext {
+  #createFeedContext(): FeedContext {
     const { config, patterns, node } = this.context
     const requests = new FairQueue(senderLimits.maxRequests, Number.POSITIVE_INFINITY)
     return {
       channels: [...new Set(patterns)].map(patternName),
       waitMs: this.#renewMs,
-      signal,
       read: (query) => readPage(this.context, query),
       createEndpoint: () => new Endpoint(config),
-      inTurn: (tenant, task) => requests.run([tenant], signal, task),
+      inTurn: (tenant, signal, task) => requests.run([tenant], signal, task),
       onAccepted: (tenant, batch) => this.#count(tenant, batch),
       report: (report) => node.report(report),
     }
@@ -145,9 +155,6 @@ export class MessageSender {
   }
 
   #follow({ feeds, context }: Term, tenant: string, position?: string): void {
-    if (feeds.has(tenant)) return
-    const { maxTenants } = senderLimits
-    if (feeds.size >= maxTenants) throw new Error(`only the messages of ${maxTenants} tenants are posted`)
     const feed = new MessageFeed(tenant, position, context)
     feeds.set(tenant, feed)
     void feed.run()

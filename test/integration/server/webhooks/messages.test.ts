@@ -194,6 +194,22 @@ test('too many tenants are a failure', async (t) => {
   t.strictSame(endpoint.seenIn('c'), [])
 })
 
+test('a tenant without messages makes room for a new one', async (t) => {
+  const { endpoint, node } = await prepare(t, { retentionSeconds: 1 })
+  for (const tenant of 'ab') {
+    await clientOf(t, node, { tenant }).publish('inbox:a', { n: 1 })
+    await endpoint.receives(1, tenant)
+  }
+  const [busy, newest] = [clientOf(t, node, { tenant: 'a' }), clientOf(t, node, { tenant: 'c' })]
+  await until('the new tenant is posted', async () => {
+    await Promise.all([busy, newest].map((bus) => bus.publish('inbox:a', { n: 2 })))
+    return endpoint.seenIn('c').includes(2)
+  })
+  await busy.publish('inbox:a', { n: 3 })
+  await endpoint.receives(3, 'a')
+  t.equal(endpoint.seenIn('a').lastIndexOf('no_position'), 0, 'the busy tenant has kept its position')
+})
+
 test('an embedded node posts messages', async (t) => {
   const endpoint = await startMessageEndpoint(t)
   const node = await embed(t, endpoint.options)
