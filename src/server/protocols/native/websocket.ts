@@ -164,10 +164,17 @@ class WebSocketProtocol extends ClientSocket<Subscriptions> implements Subscript
       this.pushRegistry.add(this.pushConnection)
       this.pushConnection.watchNodes(directory, frames)
       const hasSubscription = query.channels?.length || query.patterns || query.member !== undefined
-      if (hasSubscription) this.pushConnection.startPrimary(this, authorize(this.request, query), query.from)
+      if (!hasSubscription) return
+      this.#checkMaySubscribe()
+      this.pushConnection.startPrimary(this, authorize(this.request, query), query.from)
     } catch (error) {
       this.end(toErrorResponse(error))
     }
+  }
+
+  /** A publisher's socket overtakes the subscribers in a reconnect storm, and its user does not count as online. */
+  #checkMaySubscribe(): void {
+    if (this.isPublisher) refuse('a WebSocket with publisher=1 cannot subscribe: leave out that parameter')
   }
 
   onStarted(cursor: string, channels: readonly string[]): void {
@@ -287,6 +294,7 @@ class WebSocketProtocol extends ClientSocket<Subscriptions> implements Subscript
   }
 
   #addSubscription(data: Buffer): void {
+    this.#checkMaySubscribe()
     this.subscriptions ??= new Subscriptions(this.pushConnection, this.#frames)
     this.subscriptions.add(readSubscribeFrame(this.#read(data), this.request.context.options))
   }

@@ -145,6 +145,16 @@ test('a socket that only publishes takes no frame once its session belongs to an
   t.match(JSON.parse(data), { type: 'error', id: 1, status: 401 })
 })
 
+test('a socket that only publishes cannot subscribe', async (t) => {
+  const node = await startNode(t)
+  const url = `${node.url.replace('http', 'ws')}/main/bus/socket?publisher=1`
+  const [inUrl, inFrame] = [new WebSocket(`${url}&channel=a`), new WebSocket(url)]
+  for (const socket of [inUrl, inFrame]) t.teardown(() => socket.close())
+  inFrame.onopen = () => inFrame.send(JSON.stringify({ type: 'subscribe', subscription: 1, channels: ['a'] }))
+  for (const [{ data }] of await Promise.all([once(inUrl, 'message'), once(inFrame, 'message')]))
+    t.match(JSON.parse(data), { type: 'error', error: { code: 'bad_request', message: /publisher=1/ } })
+})
+
 /** Keeps the next publish from the node's core. Resolves with a function that passes it on. */
 const holdPublish = ({ http }: NodeRuntime): Promise<() => void> =>
   new Promise((resolve) => {
