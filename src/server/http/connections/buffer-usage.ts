@@ -26,7 +26,10 @@ export class Held {
   }
 }
 
-/** A user's name. All anonymous clients are the user `undefined`, and each trusted connection is a user of its own. */
+/**
+ * A user's name. All anonymous clients are the user `undefined`. Each trusted connection is a user of its own, and so is
+ * a client in the same process.
+ */
 type User = string | undefined | TrackedSocket
 
 /** The socket of a connection or of a TLS handshake, with what it held when it was last measured. */
@@ -57,8 +60,8 @@ export class TrackedSocket extends Held {
 
   /** The user who is charged from now on. A proxy's connection changes its user with each request. */
   get currentUser(): User {
-    const user = this.owner.allocation?.user
-    return user === trustedUser ? this : user
+    const { allocation } = this.owner
+    return !allocation || allocation.user === trustedUser ? this : allocation.user
   }
 }
 

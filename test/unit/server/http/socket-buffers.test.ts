@@ -157,6 +157,15 @@ test('each connection of a trusted client has a share of its own', (t) => {
   t.end()
 })
 
+test('a client in the same process does not wait for anonymous clients', (t) => {
+  const port = new Port(t)
+  fill([port.connect(undefined)], mib)
+  t.notOk(port.connect(undefined).admits(100))
+  const inProcess = new TrackedSocket({} as Socket, { allocation: undefined })
+  t.ok(port.buffers.admits(inProcess, mib))
+  t.end()
+})
+
 test('a broadcast to very many users waits for them to read, and resets none', (t) => {
   const port = new Port(t)
   const large = port.connectMany(1000)
