@@ -213,7 +213,7 @@ export const kinds: { readonly [Name in OptionKind]: KindRules } = {
   database: {
     placeholder: 'url',
     isValid: (value) => isText(value) && isDatabase(value),
-    rule: () => 'a URL such as postgresql://user@host/database',
+    rule: () => 'a URL such as postgresql://user@host/database, with any password percent-encoded',
   },
   databases: createListRules('url', isDatabase, 'URLs such as postgresql://user@host/database'),
 }

@@ -4,11 +4,13 @@ import { Command, Help, type HelpConfiguration, InvalidArgumentError, Option } f
 import { type OptionName, optionGroups, optionNames, specOf, toKebabCase } from '../../server/config/options.js'
 import {
   findBrokenRule,
+  isSensitive,
   kinds,
   parseBytes,
   parseNumber,
   parseOption,
   parseSeconds,
+  refuse,
   splitList,
 } from '../../server/config/validate.js'
 import { readText } from '../../server/runtime/text-file.js'
@@ -59,6 +61,8 @@ const createFlag = (name: OptionName): Option => {
   return option.argParser((text, earlier) => {
     const value = parseOption(name, text)
     const rule = findBrokenRule(name, value)
+    // Commander's error would repeat the value.
+    if (rule && isSensitive(name, text)) refuse(`--${toKebabCase(name)}`, rule)
     if (rule) throw new InvalidArgumentError(`It ${rule}${samples[spec.kind] ?? ''}.`)
     // Append to the earlier values if the option is a list, so that a list can be given by repeating the flag as well
     // as with commas.

@@ -46,6 +46,14 @@ test('all file formats give the same options', (t) => {
   t.end()
 })
 
+test('the error for an invalid flag does not repeat its password', async (t) => {
+  for (const flag of ['--outbox', '--tryton-listen', '--jetstream', '--webhook-url']) {
+    const { code, stderr } = await run(['config', 'check', flag, 'mysql://app:canary@host/db'])
+    t.match({ code, stderr }, { code: 2, stderr: `${flag} must be` })
+    t.notMatch(stderr, 'canary')
+  }
+})
+
 test('an invalid setting is refused with its place and a suggestion', (t) => {
   const rows: readonly (readonly [name: string, text: string, message: RegExp])[] = [
     [
