@@ -145,10 +145,10 @@ export class OutboxRelay {
     this.context.node.report({ event: 'outbox_refused', detail })
   }
 
-  /** Logs when the relay begins to fail or is blocked by another row, and when it works again. */
+  /** Logs when the relay begins to fail, when the cause changes, and when it works again. */
   #setFailure(failure: Failure | undefined): void {
     const { node } = this.context
-    const isNew = failure && (!this.#failure || failure.id !== this.#failure.id)
+    const isNew = failure && (failure.reason !== this.#failure?.reason || failure.id !== this.#failure.id)
     if (isNew) node.report({ event: 'outbox_failed', detail: { row: failure.id, reason: failure.reason } })
     if (!failure && this.#failure) node.report({ event: 'outbox_resumed' })
     this.#failure = failure

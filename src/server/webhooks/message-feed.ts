@@ -11,6 +11,9 @@ import { createBatch, type MessageBatch } from './message-batch.js'
 /** The most messages that are read for one request. */
 const maxPageMessages = 1000
 
+/** The statuses that say nothing about a request's messages. 0 stands for no response. */
+const outages = new Set([0, 401, 404, 429, 502, 503, 504])
+
 export interface FeedContext {
   /** The patterns, in the form that the core takes. */
   readonly channels: readonly string[]
@@ -123,7 +126,7 @@ export class MessageFeed {
   #retry({ messages }: MessageBatch, { status, reason, retryAfterMs = 0 }: PostResult): void {
     this.#limit = Math.max(1, Math.floor(messages.length / 2))
     const mayBeTooLarge = messages.length > 1 && bodyRefusals.has(status)
-    const alone = messages.length === 1 ? messages[0] : undefined
+    const alone = messages.length === 1 && !outages.has(status) ? messages[0] : undefined
     if (!mayBeTooLarge) this.#backOff({ reason, id: alone?.id }, alone?.channel)
     this.#pauseMs = Math.max(this.#pauseMs, Math.min(retryAfterMs, webhookLimits.maxRetryAfterMs))
   }

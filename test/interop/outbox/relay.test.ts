@@ -25,6 +25,7 @@ Object.assign(relayLimits, { standbyMs: 50, countMs: 50 })
 Object.assign(tableLimits, { responseTimeoutMs: 4000, reconnectMs: { first: 50, max: 50 } })
 tap.jobs = 3
 
+const backends = [mesh, ...(await startJetStreamBackends(tap))]
 const apiKey = 'k'.repeat(32)
 const withUsers = { auth: 'jwt', jwtSecret, apiKey } as const
 
@@ -137,7 +138,7 @@ test('the table refuses what it can', async (t) => {
     await t.rejects(tryRow(row), { message: new RegExp(constraint) }, constraint)
 })
 
-for (const backend of [mesh, ...(await startJetStreamBackends(tap))])
+for (const backend of backends)
   test(`on ${backend.name}, a user gets no update that follows its removal, and a purge keeps its place`, async (t) => {
     const { url, db } = await createDatabase(t)
     const nodes = await backend.startNodes(t, 3, { outbox: url, ...withUsers })
@@ -232,8 +233,11 @@ test('a role with strict defaults works, and one that may not delete publishes n
   const node = await startNode(t, { outbox: url.replace('postgres@', 'wary@') })
   await warns(node, /permission denied for table outbox/)
   const { received, arrival } = await subscribe(t, node)
+  const reasons: unknown[] = []
+  node.report = ({ detail }) => void reasons.push(detail?.['reason'])
   await db.query('GRANT DELETE ON outbox TO wary; ALTER TABLE outbox ENABLE ROW LEVEL SECURITY')
   await warns(node, /row-level security/)
+  t.match(`${reasons}`, /row-level security/, 'the log has the new cause')
   await db.query('ALTER TABLE outbox DISABLE ROW LEVEL SECURITY')
   await arrival(1)
   await until('the alert ends', () => node.status().gauges.outbox_failing === 0)

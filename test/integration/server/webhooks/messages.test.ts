@@ -160,7 +160,7 @@ test('the sender heeds Retry-After', async (t) => {
   endpoint.respond = (body) => (body.includes('"main"') ? 429 : 204)
   endpoint.headers = { 'retry-after': '60' }
   await bus.publish('inbox:a', { n: 1 })
-  await warns(node, /status 429/)
+  await warns(node, /status 429\): check the endpoint/)
   const shop = clientOf(t, node, { tenant: 'shop' })
   for (const n of numbers(10)) await shop.publish('inbox:a', { n }).then(() => endpoint.receives(n, 'shop'))
   t.equal(endpoint.bodies.filter((body) => body.includes('"main"')).length, 1)
