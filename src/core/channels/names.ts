@@ -79,7 +79,8 @@ export const occupancyTenant = leaseTenantOf('')
 
 export const revocationTenant = '\u0002'
 
-const positionsMark = 4
+/** The codes 4 and 5 are taken by the `floorTags` of the peer protocol. */
+const positionsMark = 3
 
 export const positionTenant = String.fromCharCode(positionsMark)
 

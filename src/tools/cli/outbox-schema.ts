@@ -6,5 +6,5 @@ import { print } from './terminal.js'
 
 export const command = (): Command =>
   createCommand('outbox-schema', ['carillon outbox-schema > outbox.sql'])
-    .description('Print the SQL that creates or upgrades the PostgreSQL outbox.')
+    .description('Print the SQL for the PostgreSQL outbox. It creates or upgrades the table.')
     .action(() => print(outboxSchema))

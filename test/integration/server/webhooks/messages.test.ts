@@ -11,7 +11,16 @@ import type { Report } from '../../../../src/shared/report.js'
 import { compare } from '../../../support/compare.js'
 import { startMessageEndpoint } from '../../../support/message-webhooks.js'
 import { jwtSecret } from '../../../support/occupancy.js'
-import { embed, startNode, startNodes, type TestOptions } from '../../../support/test-nodes.js'
+import {
+  agreed,
+  embed,
+  joinList,
+  poll,
+  secret,
+  startNode,
+  startNodes,
+  type TestOptions,
+} from '../../../support/test-nodes.js'
 import { unhurried } from '../../../support/unhurried.js'
 import { until } from '../../../support/until.js'
 import { quickOccupancy } from '../../../support/webhooks.js'
@@ -184,6 +193,19 @@ test('a position outlasts the retention of messages, and a failover after it has
   await bus.publish('inbox:a', { n: 2 })
   await endpoint.receives(2)
   t.strictSame(endpoint.seenIn(), ['no_position', 1, 2])
+})
+
+test('a node that copies replaced positions reports no gap', async (t) => {
+  const { endpoint, node, bus } = await prepare(t, { secret })
+  const { cursor } = await poll(node, { channels: ['quiet'], timeout: 0 })
+  for (const n of numbers(2)) {
+    await bus.publish('inbox:a', { n })
+    await endpoint.receives(n)
+    await until('the position is saved', () => Number(node.status().counters.published) >= 2 * n)
+  }
+  const joiner = await startNode(t, { ...endpoint.options, secret, join: joinList(node) })
+  await agreed([node, joiner])
+  t.notOk((await poll(joiner, { channels: ['quiet'], cursor, timeout: 0 })).gap)
 })
 
 test('too many tenants are a failure', async (t) => {
