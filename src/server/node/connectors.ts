@@ -50,7 +50,7 @@ export class Connectors {
     return { ...this.#outbox?.gauges, ...(senders.length > 0 && webhooks) }
   }
 
-  /** Stops all parts. The node must accept publishes until the promise resolves, which takes at most `graceMs`. */
+  /** Stops all parts, within `graceMs`. The node must still accept publishes when this is called. */
   async close(graceMs: number): Promise<void> {
     this.#occupancy?.close()
     this.#messages?.close()

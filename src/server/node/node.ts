@@ -415,7 +415,7 @@ export class NodeRuntime implements NodeHandle {
     const leftMs = (): number => (this.hasFailed ? 0 : Math.max(0, end - performance.now()))
     const waitMs = this.announceStop()
     if (waitMs > 0) await sleep(waitMs)
-    await this.#connectors?.close(leftMs() / 4)
+    const connectorsClosed = this.#connectors?.close(leftMs() / 4)
     if (isOnlySource(this)) end += await handOver(this, leftMs() - releaseMs)
 
     this.#isDraining = true
@@ -429,7 +429,7 @@ export class NodeRuntime implements NodeHandle {
     await waitUntil(() => this.occupancy?.mayLeave ?? true, leftMs() / 2)
 
     await endSubscribers(this.#engine?.waiting ?? 0, (input) => this.step(input), leftMs() / 2)
-    await waitUntil(() => this.#loop.publishing === 0, leftMs())
+    await Promise.all([waitUntil(() => this.#loop.publishing === 0, leftMs()), connectorsClosed])
 
     this.step({ type: 'leave' })
     const isReleased = waitUntil(() => this.#engine?.hasLeft ?? true, Math.min(leftMs(), releaseMs))

@@ -104,6 +104,8 @@ export class OutboxRelay {
     if (isCountDue) await this.#count(table)
 
     const batch = this.context.node.ready ? await this.#relayBatch(table) : undefined
+    // A stopping node refuses requests, which is no failure.
+    if (this.#isClosed) return
     this.#hasLock = batch !== undefined
     this.#losses = 0
     if (batch?.blocked) this.#setFailure({ id: batch.blocked.row.id, reason: batch.blocked.reason })

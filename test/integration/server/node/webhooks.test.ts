@@ -32,7 +32,7 @@ const warns = (node: NodeRuntime, pattern: RegExp): Promise<boolean> =>
   until(`a warning matches ${pattern}`, () => pattern.test(`${node.status().warnings}`))
 
 const metricsOf = async ({ url }: NodeRuntime): Promise<string> =>
-  `${(await ask(url, 'GET', '/metrics')).text.match(/(?<=^carillon_webhook_).*/gm)}`
+  `${(await ask(url, 'GET', '/metrics')).text.match(/(?<=^carillon_webhook_)(sender|failing).*/gm)}`
 
 // This test runs alone, because it expires the timeouts of all requests.
 await test('an endpoint that never responds, or never ends its response, delays neither messages nor a stop', async (t) => {
