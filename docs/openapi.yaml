@@ -109,6 +109,7 @@ paths:
       operationId: openSocket
       summary: Subscribe and publish over a WebSocket
       parameters:
+        - { name: compress, in: query, schema: { type: string, enum: ['0'] }, description: 'Declines compression, which a browser always offers.' }
         - { name: binary, in: query, schema: { type: string, enum: ['1'] }, description: 'Allows binary frames, which the HTTP API reference defines.' }
         - $ref: '#/components/parameters/compact'
         - $ref: '#/components/parameters/ping'

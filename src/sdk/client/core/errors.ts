@@ -2,7 +2,8 @@
 
 type InvalidCode = 'bad_request' | 'bad_channel' | 'bad_cursor' | 'bad_key' | 'bad_message' | 'bad_option' | 'too_large'
 type DeniedCode = 'unauthorized' | 'forbidden' | 'not_found' | 'key_conflict' | 'quota_exceeded'
-type UnfinishedCode = 'unreachable' | 'too_few_replicas' | 'outcome_unknown' | 'queue_full' | 'closed' | 'node_failed'
+type UnfinishedCode =
+  'unreachable' | 'too_few_replicas' | 'outcome_unknown' | 'queue_full' | 'closed' | 'node_failed' | 'transport_failed'
 type CallbackCode = 'token_failed' | 'other_user' | 'handler_failed' | 'store_failed'
 
 /**

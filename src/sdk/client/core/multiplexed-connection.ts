@@ -4,6 +4,7 @@
 import { isMember, type MultiplexerEntry } from './multiplexer-entry.js'
 import type { Attempt, Exchange, ExchangeListener, Network } from './network.js'
 import type { TransportName } from './options.js'
+import type { TransportChoice } from './transport-choice.js'
 
 /** The maximum number of messages per subscription in the response to one poll. */
 const maxPollMessages = 500
@@ -12,6 +13,7 @@ const maxPollMessages = 500
 export const responseTimeoutMs = 3000
 
 export class MultiplexedConnection implements Attempt {
+  readonly transport: TransportName
   readonly server: string
   token: string
   readonly exchange: Exchange
@@ -32,7 +34,7 @@ export class MultiplexedConnection implements Attempt {
   /** Opens the connection. `isReturn` is true if the previous connection went to the same server and did not fail. */
   constructor(
     private readonly network: Network,
-    readonly transport: TransportName,
+    { current: transport, allowsCompression }: TransportChoice,
     { server, token, isReturn }: Attempt & { readonly isReturn: boolean },
     wanted: readonly MultiplexerEntry[],
     { onOpen, onFrames, onResponse, onProgress, onFailure }: Required<ExchangeListener>,
@@ -41,7 +43,11 @@ export class MultiplexedConnection implements Attempt {
     const discoveryQuery = `&ping=${pingIntervalMs}&known=${network.pool.size}&server=${encodeURIComponent(server)}`
     const route = transport === 'ws' ? 'socket' : 'events'
     const binaryQuery = transport === 'ws' && hasBinaryFrames ? '&binary=1' : ''
-    const path = `${network.path}/${route}?resumes=1&compact=2${binaryQuery}${discover ? discoveryQuery : ''}`
+    // A browser always offers compression, so only the URL can decline it.
+    const compressionQuery = transport === 'ws' && !allowsCompression ? '&compress=0' : ''
+    const query = `resumes=1&compact=2${binaryQuery}${compressionQuery}${discover ? discoveryQuery : ''}`
+    const path = `${network.path}/${route}?${query}`
+    this.transport = transport
     this.server = server
     this.token = token
 
@@ -170,6 +176,11 @@ export class MultiplexedConnection implements Attempt {
     const idleMs = states.includes('on') ? Math.min(options.idleTimeoutMs, pingMs) : Number.POSITIVE_INFINITY
     const limitMs = states.includes('pending') ? options.attemptTimeoutMs : idleMs
     this.exchange.limitMs = timeoutMultiplier * limitMs
+  }
+
+  /** True if a subscription has made no progress on this connection, whatever the others have received. */
+  get hasStalled(): boolean {
+    return [...this.entries.values()].some(({ state, hasProgressed }) => state !== 'off' && !hasProgressed)
   }
 
   /**

@@ -100,6 +100,8 @@ export class MultiplexerEntry {
    * cookie.
    */
   hasRenewed = false
+  /** True if the subscription has received an event, or has caught up, since it was last requested. */
+  hasProgressed = false
   /** True once any node has accepted the subscription. */
   wasServed = false
   /** True if a node refused the subscription as `forbidden`, and the client is retrying at a second node. */
@@ -206,6 +208,7 @@ export class MultiplexerEntry {
     }
     this.number = subscription
     this.state = 'pending'
+    this.hasProgressed = false
 
     const { grants, tokenCall, refreshMs } = this.tokens
     const tokens = new Set([...grants.select('subscribe', this.names), ...grants.select('publish', this.#rooms)])
@@ -242,6 +245,7 @@ export class MultiplexerEntry {
       this.lastId = cursor
     }
     if (isEndOfReplay) backlog.endReplay()
+    if (isEndOfReplay || frame.type !== 'subscribed') this.hasProgressed = true
     if (event) {
       this.awaitsState = false
       backlog.add(event, frame.channel ? cursor : this.#splitCursor(cursor), measureFrame(frame, text))

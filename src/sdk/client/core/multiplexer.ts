@@ -35,6 +35,7 @@ export const maxSilentRefusals = 3
  *    be reopened instead.
  * 3. If a transport fails to open without any response from a node, the next transport is tried at the same server. If
  *    the failure was a timeout, the client first backs off, as before a retry.
+ * 4. A transport on which connections open, but repeatedly end without progress, is given up too.
  */
 export class Multiplexer {
   readonly #entries = new Map<MultiplexedSubscriber, MultiplexerEntry>()
@@ -304,7 +305,7 @@ export class Multiplexer {
     const attempt = { server: this.#server ?? next.server, token: next.token, isReturn: this.#server !== undefined }
     const connection: MultiplexedConnection = new MultiplexedConnection(
       network,
-      this.#transport.current,
+      this.#transport,
       attempt,
       [...wanted],
       {
@@ -531,6 +532,7 @@ export class Multiplexer {
 
   /** Handles a failed connection. If it has never worked, the next transport may be tried at the same server. */
   #onFailure(connection: MultiplexedConnection, failure: Failure): void {
+    if (connection.isLive) this.#transport.recordEnd(connection.hasStalled, failure)
     if (!connection.isLive && this.#transport.fallBack(failure)) {
       this.#disconnect(connection.server)
       // Back off before trying the next transport after a timeout, because the cause may be an overloaded node rather

@@ -1,5 +1,6 @@
 // Chooses the transport for the client's next connection. The client falls back from WebSocket to SSE to long polling
-// until a transport works, and later tries the preferred transport again.
+// until messages get through, and later tries the preferred transport again.
+import { CarillonError } from './errors.js'
 import { type Failure, rateLimitCode } from './failure.js'
 import type { Network } from './network.js'
 import { type TransportName, transportsByOption } from './options.js'
@@ -16,11 +17,26 @@ const maxFailedAttempts = 2
  */
 export const upgradeDelay = { firstMs: 30_000, maxMs: 600_000 }
 
+/** After this many connections in a row have opened but stalled, the client falls back. See `recordEnd`. */
+export const maxStalls = 3
+
+interface Choice {
+  /** The index of the transport in the list of allowed transports. */
+  readonly level: number
+  /** False if the node must not compress the messages of a WebSocket. */
+  readonly allowsCompression: boolean
+}
+
+const preferred: Choice = { level: 0, allowsCompression: true }
+
 export class TransportChoice {
-  /** The index of the current transport in the list of allowed transports. Index 0 is the preferred transport. */
-  #level = 0
-  /** The index of the most recent transport that worked, in the list of allowed transports. */
-  #workingLevel = 0
+  #choice = preferred
+  /** The most recent choice that worked. */
+  #working = preferred
+  /** How many connections in a row have stalled. */
+  #stalls = 0
+  /** How often stalls have caused a fallback. A transport that stalls seems to work at first, so this is never reset. */
+  #stallFallbacks = 0
   /** How many more failed attempts are tolerated before the client falls back to the next transport. */
   #attemptsLeft: number
   /** How many times in a row the client has tried to return to the preferred transport. */
@@ -33,15 +49,20 @@ export class TransportChoice {
   }
 
   get current(): TransportName {
-    return transportsByOption[this.network.options.transport][this.#level] ?? 'poll'
+    return transportsByOption[this.network.options.transport][this.#choice.level] ?? 'poll'
+  }
+
+  get allowsCompression(): boolean {
+    return this.#choice.allowsCompression
   }
 
   /** Records that the current transport works. If it is a fallback, schedules another try of the preferred one. */
   recordSuccess(): void {
-    const delayMs = Math.min(upgradeDelay.maxMs, upgradeDelay.firstMs * 2 ** this.#upgrades)
+    const doublings = Math.max(this.#upgrades, this.#stallFallbacks - 1)
+    const delayMs = Math.min(upgradeDelay.maxMs, upgradeDelay.firstMs * 2 ** doublings)
     this.#attemptsLeft = maxFailedAttempts
-    this.#workingLevel = this.#level
-    if (this.#level === 0) this.#upgrades = 0
+    this.#working = this.#choice
+    if (this.#choice === preferred) this.#upgrades = 0
     else this.#upgradeMs = Math.min(this.#upgradeMs, this.network.now.ms + delayMs)
   }
 
@@ -60,8 +81,30 @@ export class TransportChoice {
       this.#attemptsLeft--
       return false
     }
-    this.#level++
+    this.#choice = { ...this.#choice, level: this.#choice.level + 1 }
     return true
+  }
+
+  /**
+   * Handles the failure of a connection that had opened. `hasStalled` is true if a subscription has made no progress on
+   * it. A proxy or a browser may fail at the same message each time, such as at a compressed one. So after `maxStalls`,
+   * the client does without compression, and then tries the next transport.
+   */
+  recordEnd(hasStalled: boolean, { isFromNode, reason }: Failure): void {
+    const { current } = this
+    if (isFromNode || current === 'poll') return
+    this.#stalls = hasStalled ? this.#stalls + 1 : 0
+    if (this.#stalls < maxStalls) return
+
+    const dropsCompression = current === 'ws' && this.allowsCompression
+    const level = this.#choice.level + (dropsCompression ? 0 : 1)
+    this.#choice = { ...this.#choice, level, allowsCompression: false }
+    this.#working = this.#choice
+    this.#stalls = 0
+    this.#stallFallbacks++
+    const next = dropsCompression ? 'without compression' : this.current
+    const message = `messages do not get through on ${current} (${reason}): trying ${next}`
+    this.network.effects.push({ type: 'report', error: new CarillonError('transport_failed', message) })
   }
 
   /**
@@ -69,7 +112,7 @@ export class TransportChoice {
    * transport turn out to have had a different cause.
    */
   restore(): void {
-    this.#level = this.#workingLevel
+    this.#choice = this.#working
   }
 
   /** Switches back to the preferred transport if another try is due, and returns true if it has switched. */
@@ -77,7 +120,7 @@ export class TransportChoice {
     if (!this.network.isDue(this.#upgradeMs)) return false
     this.#upgrades++
     this.#upgradeMs = Number.POSITIVE_INFINITY
-    this.#level = 0
+    this.#choice = preferred
     this.#attemptsLeft = 0
     return true
   }

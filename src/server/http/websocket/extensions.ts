@@ -46,9 +46,17 @@ const acceptOffer = (offer: string): Agreement | undefined => {
 /** The number of offers in one handshake that the node considers. Clients send one or two. */
 export const maxOffers = 8
 
+/**
+ * Matches the `User-Agent` of clients on Apple's network stack: native apps, and WebKit, which all browsers on iOS use.
+ * Chromium calls itself `AppleWebKit/537.36`. Safari is reported to close a socket that mixes compressed and plain
+ * frames, as a node's do, and Centrifugo's SDKs would then reconnect for ever.
+ */
+const appleClient = /\bCFNetwork\/|\bAppleWebKit\/(?!537\.)/
+
 /** Accepts the first of the client's offers that the node can heed. Returns undefined if there is none. */
-export const negotiateCompression = ({ headers, context }: HttpRequest): Agreement | undefined => {
-  if (!context.options.compression) return undefined
+export const negotiateCompression = ({ headers, query, context }: HttpRequest): Agreement | undefined => {
+  const isUnwanted = query.split('&').includes('compress=0') || appleClient.test(headers['user-agent'] ?? '')
+  if (!context.options.compression || isUnwanted) return undefined
   const offers = headers['sec-websocket-extensions']?.split(',', maxOffers) ?? []
   return offers.map(acceptOffer).find((agreement) => agreement !== undefined)
 }

@@ -437,7 +437,7 @@ export const socketRoute = (pushRegistry: PushRegistry, directory: Directory): R
       request.dropHead()
     })
   }
-  const parameters = [...subscribeParameters, ...multiplexParameters, 'publisher', 'binary']
+  const parameters = [...subscribeParameters, ...multiplexParameters, 'publisher', 'binary', 'compress']
   return {
     path: '/{tenant}/bus/socket',
     methods: ['GET'],

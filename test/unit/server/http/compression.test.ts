@@ -50,10 +50,25 @@ const createCounting = () => {
   return { counts, compressor: createCompressor({}, now) }
 }
 
+test("Apple's clients get no compression", (t) => {
+  const isCompressed = (agent: string): boolean => {
+    const headers = { 'sec-websocket-extensions': 'permessage-deflate', 'user-agent': agent }
+    const request = { headers, query: '', context: { options: { compression: true } } }
+    return negotiateCompression(request as HttpRequest) !== undefined
+  }
+  t.notOk(isCompressed('Mozilla/5.0 (Macintosh) AppleWebKit/605.1.15 (KHTML, like Gecko) Version/26.0 Safari/605.1.15'))
+  t.notOk(isCompressed('Mozilla/5.0 (iPhone) AppleWebKit/605.1.15 (KHTML, like Gecko) CriOS/140.0 Safari/604.1'))
+  t.notOk(isCompressed('Shop/1 CFNetwork/3860.100.1 Darwin/25.0.0'))
+  t.ok(isCompressed('Mozilla/5.0 (Macintosh) AppleWebKit/537.36 (KHTML, like Gecko) Chrome/140.0 Safari/537.36'))
+  t.ok(isCompressed('Mozilla/5.0 (Macintosh; rv:140.0) Gecko/20100101 Firefox/140.0'))
+  t.end()
+})
+
 test('an offer is heeded in full, or declined', (t) => {
   const respond = (offer: string | undefined, compression = true) =>
     negotiateCompression({
       headers: { 'sec-websocket-extensions': offer },
+      query: '',
       context: { options: { compression } },
     } as HttpRequest)
   const name = 'permessage-deflate'
