@@ -6,7 +6,7 @@ import { describeOtherUser, listUsers } from '../client/core/user.js'
 import { createDeferred } from '../client/deferred.js'
 import { withTimeout } from '../client/portable.js'
 import type { Bus, ConnectOptions, TokenRequest, TokenResponse } from '../client/public.js'
-import { isRefusal } from './refusal.js'
+import { fetchToken } from './fetch-token.js'
 import { announceUser } from './tabs.js'
 
 type TokenResult = TokenResponse | null | undefined
@@ -102,7 +102,7 @@ export class Session {
   #requestToken(request: TokenRequest): TokenResult | PromiseLike<TokenResult> {
     const { token, tokenUrl = '' } = this.options
     if (typeof token === 'function') return token(request)
-    return token ?? withTimeout(tokenTimeoutMs, (signal) => fetchToken(tokenUrl, request, signal))
+    return token ?? withTimeout(tokenTimeoutMs, (signal) => fetchToken(tokenUrl, request.channels, signal))
   }
 
   /** Tells the application once that the user is signed out, and returns the error. */
@@ -117,26 +117,3 @@ export class Session {
 }
 
 export const logError = (error: unknown): void => console.error('carillon:', error)
-
-/** Requests a token from the application's route. Returns null if the user is signed out. */
-const fetchToken = async (
-  url: string,
-  { channels }: TokenRequest,
-  signal: AbortSignal,
-): Promise<TokenResponse | null> => {
-  const response = await fetch(url, {
-    method: 'POST',
-    headers: { 'Content-Type': 'application/json' },
-    body: JSON.stringify({ channels }),
-    signal,
-  })
-  if (isRefusal(response)) return null
-  if (!response.ok) throw new Error(`${url} responded with status ${response.status}`)
-
-  const text = await response.text()
-  if (!/^\s*[{"]/.test(text)) return text
-  const body = JSON.parse(text)
-  const hasToken = typeof (body.token ?? body) === 'string'
-  if (!hasToken) throw new Error(`${url} must respond with a token, as text or as {"token":"…"}`)
-  return body
-}

@@ -126,6 +126,16 @@ const transientStatuses = new Set([408, 425, 429])
  */
 const invalidRequestStatuses = new Set([400, 401, 409, 411, 413, 414, 415, 417, 422, 431])
 
+/** A request of up to this many characters is too small for any firewall's limit. */
+export const maxSmallRequestSize = 1024
+
+/**
+ * True if a request of this size may have been refused for its size alone, so that its parts may pass. Firewalls say
+ * that with status 403, as AWS's common rule set does above 8 KiB.
+ */
+export const mayBeTooLarge = ({ status, isFromNode }: Pick<Failure, 'status' | 'isFromNode'>, size: number): boolean =>
+  status === 413 || (status === 403 && !isFromNode && size > maxSmallRequestSize)
+
 /** Tells the user which server URL to configure, given the URL to which a request for `path` was redirected. */
 const describeRedirect = (url: string, path: string): string => {
   const server = url.endsWith(path) ? url.slice(0, -path.length) : url

@@ -9,6 +9,9 @@ import type { TransportChoice } from './transport-choice.js'
 /** The maximum number of messages per subscription in the response to one poll. */
 const maxPollMessages = 500
 
+/** If subscriptions take turns in polls, all the polls of one round wait this long together. */
+export const pollRoundMs = 2000
+
 /** How late a ping, or the response of `/cluster`, may be before the client fails over to another node. */
 export const responseTimeoutMs = 3000
 
@@ -31,11 +34,14 @@ export class MultiplexedConnection implements Attempt {
   /** The number that the next requested subscription gets. */
   #nextNumber = 0
 
-  /** Opens the connection. `isReturn` is true if the previous connection went to the same server and did not fail. */
+  /**
+   * Opens the connection. `isReturn` is true if the previous connection went to the same server and did not fail.
+   * `turns` is the number of polls over which the subscriptions are spread.
+   */
   constructor(
     private readonly network: Network,
     { current: transport, allowsCompression }: TransportChoice,
-    { server, token, isReturn }: Attempt & { readonly isReturn: boolean },
+    { server, token, isReturn, turns }: Attempt & { readonly isReturn: boolean; readonly turns: number },
     wanted: readonly MultiplexerEntry[],
     { onOpen, onFrames, onResponse, onProgress, onFailure }: Required<ExchangeListener>,
   ) {
@@ -57,12 +63,12 @@ export class MultiplexedConnection implements Attempt {
       const body = JSON.stringify({ subscriptions: wanted.map((entry) => this.#createRequest(entry)) })
       this.exchange = network.fetch(this, { path, body }, attemptTimeoutMs, { onFrames, onFailure })
     } else {
-      this.exchange = this.#poll(wanted, isReturn, { onResponse, onProgress, onFailure })
+      this.exchange = this.#poll(wanted, isReturn, turns, { onResponse, onProgress, onFailure })
     }
   }
 
   /** Sends one long poll for all `wanted` subscriptions. */
-  #poll(wanted: readonly MultiplexerEntry[], isReturn: boolean, listener: ExchangeListener): Exchange {
+  #poll(wanted: readonly MultiplexerEntry[], isReturn: boolean, turns: number, listener: ExchangeListener): Exchange {
     const { path, options } = this.network
     const subscriptions = wanted.map((entry) => this.#createRequest(entry, isReturn && entry.server === this.server))
     // Check whether this server has already accepted every subscription. If not, the long poll must return without
@@ -76,7 +82,8 @@ export class MultiplexedConnection implements Attempt {
     // Let the poll wait for new messages only if all subscriptions have caught up. Otherwise `onCaughtUp` would not be
     // called until the next message arrives.
     const isCurrent = wanted.every(({ subscriber, awaitsState }) => subscriber.backlog.hasReplayEnded && !awaitsState)
-    const waitMs = areAllAccepted && isCurrent ? options.pollTimeoutMs : 0
+    const turnMs = turns > 1 ? Math.ceil(pollRoundMs / turns) : Number.POSITIVE_INFINITY
+    const waitMs = areAllAccepted && isCurrent ? Math.min(options.pollTimeoutMs, turnMs) : 0
     const body = JSON.stringify({ subscriptions, limit: maxPollMessages, timeout: waitMs / 1000, compact: 1 })
     return this.network.fetch(this, { path: `${path}/poll`, body }, waitMs + options.attemptTimeoutMs, listener)
   }

@@ -8,7 +8,14 @@ import { ConnectionLiveness, multiplexerLimits } from './connection-liveness.js'
 import { type CarillonError, RefusedError } from './errors.js'
 import { expandFrame, extractElements, type Frame, parseFrame, splitFrames } from './event.js'
 import { Failover } from './failover.js'
-import { type Failure, type HttpReply, parseErrorFrame, parseErrorReply, rateLimitCode } from './failure.js'
+import {
+  type Failure,
+  type HttpReply,
+  mayBeTooLarge,
+  parseErrorFrame,
+  parseErrorReply,
+  rateLimitCode,
+} from './failure.js'
 import { MultiplexedConnection } from './multiplexed-connection.js'
 import { isMember, type MultiplexedSubscriber, MultiplexerEntry } from './multiplexer-entry.js'
 import { type Network, noToken } from './network.js'
@@ -36,6 +43,7 @@ export const maxSilentRefusals = 3
  * 3. If a transport fails to open without any response from a node, the next transport is tried at the same server. If
  *    the failure was a timeout, the client first backs off, as before a retry.
  * 4. A transport on which connections open, but repeatedly end without progress, is given up too.
+ * 5. If the subscriptions do not fit into one HTTP request, they take turns in short polls.
  */
 export class Multiplexer {
   readonly #entries = new Map<MultiplexedSubscriber, MultiplexerEntry>()
@@ -218,7 +226,9 @@ export class Multiplexer {
    * that are paused because their queue of unprocessed events is full.
    */
   #requestWanted(token: string | undefined): void {
-    const wanted = this.#collectWanted()
+    const { maxPerPoll } = this.#transport
+    const ready = this.#collectWanted()
+    const wanted = ready.size > maxPerPoll ? new Set([...ready].slice(0, maxPerPoll)) : ready
     const connection = this.#connection
     const { hasFailed, isSuspended, tokenCall } = this.tokens
     const awaitsToken = (entry: MultiplexerEntry): boolean =>
@@ -227,7 +237,7 @@ export class Multiplexer {
 
     if (connection?.transport === 'ws') connection.updateSocket(wanted, token)
     else if (connection && token !== undefined && connection.isOutdated(wanted)) this.#disconnect(connection.server)
-    if (!this.#connection && wanted.size > 0) this.#connect(wanted)
+    if (!this.#connection && wanted.size > 0) this.#connect(wanted, ready.size / wanted.size)
     if (this.isEmpty) this.#disconnect(undefined)
   }
 
@@ -298,11 +308,12 @@ export class Multiplexer {
   }
 
   /** Opens a connection for the `wanted` subscriptions, unless the client must still wait for a back-off or a token. */
-  #connect(wanted: ReadonlySet<MultiplexerEntry>): void {
+  #connect(wanted: ReadonlySet<MultiplexerEntry>, turns: number): void {
     const { network } = this
     const next = this.#failover.nextAttempt()
     if (!next) return
-    const attempt = { server: this.#server ?? next.server, token: next.token, isReturn: this.#server !== undefined }
+    const isReturn = this.#server !== undefined
+    const attempt = { server: this.#server ?? next.server, token: next.token, isReturn, turns }
     const connection: MultiplexedConnection = new MultiplexedConnection(
       network,
       this.#transport,
@@ -342,9 +353,11 @@ export class Multiplexer {
     // 2. Subscriptions that were just served come next.
     // 3. Subscriptions that were not in this poll come last. A node refuses the last subscriptions of a poll that has
     //    too many, and a new subscription must not displace an established one.
+    // If the subscriptions take turns, all that were in this poll come last instead.
     const served = (frames as readonly Frame[]).map(({ subscription = -1 }) => connection.entries.get(subscription))
     const notPolled = [...this.#entries.values()].filter(({ state }) => state === 'off')
-    for (const entry of [...served, ...notPolled]) {
+    const takesTurns = Number.isFinite(this.#transport.maxPerPoll)
+    for (const entry of takesTurns ? [...connection.entries.values(), ...served] : [...served, ...notPolled]) {
       if (!entry) continue
       // Deleting a key and setting it again moves the key to the end of the Map.
       const wasListed = this.#entries.delete(entry.subscriber)
@@ -532,7 +545,17 @@ export class Multiplexer {
 
   /** Handles a failed connection. If it has never worked, the next transport may be tried at the same server. */
   #onFailure(connection: MultiplexedConnection, failure: Failure): void {
-    if (connection.isLive) this.#transport.recordEnd(connection.hasStalled, failure)
+    const { transport, entries, exchange } = connection
+    if (transport !== 'ws' && entries.size > 1 && mayBeTooLarge(failure, exchange.size)) {
+      this.#transport.split(entries.size)
+      this.#disconnect(connection.server)
+      return
+    }
+
+    // On a slow link, a WebSocket may only need more time for a large frame. `#failOver` grants that, up to a limit.
+    const isTimeoutShort = this.network.timeoutMultiplier < multiplexerLimits.maxTimeoutMultiplier
+    const mayBeSlow = failure.isTimeout && transport === 'ws' && isTimeoutShort
+    if (connection.isLive && !mayBeSlow) this.#transport.recordEnd(connection.hasStalled, failure)
     if (!connection.isLive && this.#transport.fallBack(failure)) {
       this.#disconnect(connection.server)
       // Back off before trying the next transport after a timeout, because the cause may be an overloaded node rather
@@ -583,19 +606,21 @@ export class Multiplexer {
   }
 
   /**
-   * Ends the subscriptions that caused the node to refuse the whole connection. If the request was too large or
-   * malformed, one of the new (never accepted) subscriptions is at fault. To find it, the client halves the number of
+   * Ends the subscriptions that caused the node to refuse the whole connection. If the request was malformed or
+   * a frame too large, one of the new (never accepted) subscriptions is at fault. To find it, the client halves the number of
    * new subscriptions per request until only one is left.
    */
   #endRefused(carried: readonly MultiplexerEntry[], refusal: RefusedError): void {
     const isAboutRequest = [400, 413].includes(refusal.status)
-    const suspects = isAboutRequest ? carried.filter(({ server }) => server === undefined) : []
+    const isSuspect = ({ server }: MultiplexerEntry): boolean => server === undefined || carried.length === 1
+    const suspects = isAboutRequest ? carried.filter(isSuspect) : []
     if (suspects.length > 1) {
       this.#maxUnproven = Math.floor(suspects.length / 2)
       return
     }
 
     this.#maxUnproven = Number.POSITIVE_INFINITY
+    this.#transport.join()
     // Without a suspect, the refusal applies to all subscriptions.
     const refused = suspects.length === 1 ? suspects : [...this.#entries.values()]
     for (const entry of refused) this.#end(entry, refusal)

@@ -7,7 +7,7 @@ import { parseJson } from '../../../shared/parse-json.js'
 import type { Payload } from './binary-frames.js'
 import { CarillonError, RefusedError, UnknownOutcomeError } from './errors.js'
 import { computeMinAttemptMs, Failover } from './failover.js'
-import { type BatchError, type Failure, type HttpReply, parseErrorReply } from './failure.js'
+import { type BatchError, type Failure, type HttpReply, mayBeTooLarge, parseErrorReply } from './failure.js'
 import { type Attempt, type Exchange, mayHaveArrived, measureRequest, type Network } from './network.js'
 import type { PublishSocket } from './publish-socket.js'
 import { publishedChannelLimits, type Tokens } from './tokens.js'
@@ -690,7 +690,13 @@ export class Outbox {
     const [oldest] = this.#items.values()
     if (!oldest || !request.open.has(oldest)) return
 
-    if (failure.isRefusal) this.#refusedBatch = request.open
+    const isBlocked = !failure.isFromNode && batch.length > 1 && mayBeTooLarge(failure, request.exchange.size)
+    if (failure.isRefusal || isBlocked) this.#refusedBatch = request.open
+    if (isBlocked) {
+      this.#batchCount = Math.floor(batch.length / 2)
+      return
+    }
+
     const nowMs = this.network.now.ms
     const { code, reason, errors } = failure
     const namesForbidden = code === 'forbidden' && errors !== undefined

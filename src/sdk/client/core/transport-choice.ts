@@ -25,9 +25,11 @@ interface Choice {
   readonly level: number
   /** False if the node must not compress the messages of a WebSocket. */
   readonly allowsCompression: boolean
+  /** The most subscriptions in one long poll. If there are more, they take turns. */
+  readonly maxPerPoll: number
 }
 
-const preferred: Choice = { level: 0, allowsCompression: true }
+const preferred: Choice = { level: 0, allowsCompression: true, maxPerPoll: Number.POSITIVE_INFINITY }
 
 export class TransportChoice {
   #choice = preferred
@@ -54,6 +56,24 @@ export class TransportChoice {
 
   get allowsCompression(): boolean {
     return this.#choice.allowsCompression
+  }
+
+  get maxPerPoll(): number {
+    return this.#choice.maxPerPoll
+  }
+
+  /**
+   * Handles a request for `count` subscriptions that was too large. The client changes to polls for half as many.
+   * Several SSE connections would use up the six that a browser allows.
+   */
+  split(count: number): void {
+    const level = transportsByOption[this.network.options.transport].indexOf('poll')
+    this.#choice = { ...this.#choice, level, maxPerPoll: Math.floor(count / 2) }
+  }
+
+  /** Makes the client try all subscriptions together again, because one that was too large has ended. */
+  join(): void {
+    if (Number.isFinite(this.maxPerPoll)) this.#upgradeMs = this.network.now.ms
   }
 
   /** Records that the current transport works. If it is a fallback, schedules another try of the preferred one. */

@@ -12,7 +12,7 @@ from typing import NamedTuple
 from ._failover import Call, Failure, Servers
 from ._json import JsonObject, append_field, decode, encode
 from ._tokens import Tokens
-from ._types import CarillonError, PartialBatchError, Published
+from ._types import CarillonError, PartialBatchError, Published, RefusedError
 
 # A producer id that has been idle for this long is not used again.
 _PAUSE_SECONDS = 1
@@ -23,6 +23,15 @@ _EPHEMERAL_PAUSE_SECONDS = 60
 NO_RETRY_FACTOR = 4
 # The HTTP statuses with which a node or a proxy may refuse a batch because of one message, without naming it.
 _SINGLE_MESSAGE_STATUSES = (HTTPStatus.BAD_REQUEST, HTTPStatus.CONFLICT, HTTPStatus.REQUEST_ENTITY_TOO_LARGE)
+# A request of up to this many bytes is too small for any firewall's limit.
+MAX_SMALL_REQUEST_BYTES = 1024
+
+
+class BlockedBatchError(RefusedError):
+    """A firewall may have refused a batch for its size, with status 403. The library sends its halves instead.
+
+    Applications never get this error. It has `keys` only if an earlier attempt may have stored the batch.
+    """
 
 
 class PublishItem(NamedTuple):
@@ -74,9 +83,10 @@ class PublishCall(Call):
         self._fields = fields
         self._idle_producers = idle_producers
         self._is_producer_retired = False
-        # The owner of the call sets this if other messages may wait for the call.
+        # The owner of the call sets this if it has merged the batch from separate publishes, and others may wait.
         self.forbidden_retries: ForbiddenRetries | None = None
         self._first_forbidden_at = math.inf
+        self._is_blocked = False
 
         try:
             producer = idle_producers.pop()
@@ -145,8 +155,15 @@ class PublishCall(Call):
         return super()._is_complete(body) and isinstance(results, list) and len(results) == len(self._items)
 
     def _record_failure(self, failure: Failure, retry_after: int = 0) -> None:
-        """Like Call._record_failure(), but within the limit of `forbidden_retries`."""
+        """Like Call._record_failure(), but within the limit of `forbidden_retries`, and ends a blocked batch."""
         retries = self.forbidden_retries
+        is_divisible = retries is not None and len(self._items) > 1 and len(self.body) > MAX_SMALL_REQUEST_BYTES
+        self._is_blocked = is_divisible and failure.status == HTTPStatus.FORBIDDEN and not failure.is_from_node
+        if self._is_blocked:
+            self._failures[self.url] = failure
+            self._record_refusal(failure)
+            return
+
         # After a removal, only a new token can tell whether the user has lost access or was granted it again.
         if not retries or failure.code != 'forbidden' or failure.revoked_seconds:
             super()._record_failure(failure, retry_after)
@@ -162,6 +179,13 @@ class PublishCall(Call):
         have_others_waited = len(self._items) > 1 or retries.has_waiting_messages()
         if self._is_failure_final and have_others_waited:
             retries.paused_until = now + NO_RETRY_FACTOR * (now - self._first_forbidden_at)
+
+    def error(self) -> Exception:
+        """Like Call.error(), but tell the owner of a blocked batch to split it."""
+        if not self._is_blocked:
+            return super().error()
+        keys = self.keys if self.in_doubt else ()
+        return BlockedBatchError(self.describe_failures(), 'refused', HTTPStatus.FORBIDDEN.value, keys)
 
     def read_results(self, response: JsonObject) -> list[Published]:
         """Return the result of each message. Raises PartialBatchError if the node has refused some of the messages."""
@@ -198,8 +222,12 @@ def find_refusals(error: CarillonError) -> list[JsonObject]:
 
 
 def may_blame_one_message(error: CarillonError) -> bool:
-    """Return whether one message of a batch may have caused an error that names no message."""
-    return error.status in _SINGLE_MESSAGE_STATUSES or error.code == 'quota_exceeded'
+    """Return whether one message of a batch, or its size, may have caused an error that names no message."""
+    return (
+        isinstance(error, BlockedBatchError)
+        or error.status in _SINGLE_MESSAGE_STATUSES
+        or error.code == 'quota_exceeded'
+    )
 
 
 class Producer:

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from ._arguments import Names, check_optional_text, list_names
 from ._base import BatchItem
 from ._json import Dumps, serialize
-from ._publishing import ForbiddenRetries, find_refusals, may_blame_one_message
+from ._publishing import BlockedBatchError, ForbiddenRetries, find_refusals, may_blame_one_message
 from ._types import CarillonError, PartialBatchError, RefusedError
 
 logger = logging.getLogger('carillon')
@@ -129,6 +129,8 @@ class Refusals:
 
     def split_refused(self, items: list[BatchItem], error: CarillonError) -> list[list[BatchItem]]:
         """Return the batches to send in place of the refused `items`. Raises `error` if no message has caused it."""
+        if isinstance(error, BlockedBatchError) and error.keys:
+            items = [(item[0], item[1], key) for item, key in zip(items, error.keys, strict=True)]
         reasons = {each['index']: each['message'] for each in find_refusals(error)}
         if not reasons:
             if not may_blame_one_message(error):

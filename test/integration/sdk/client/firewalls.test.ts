@@ -1,10 +1,15 @@
 // The client behind proxies that let only some requests or frames through.
+import { json } from 'node:stream/consumers'
 import { test } from 'tap'
 import { connect } from '../../../../src/sdk/client/browser.js'
+import { fetchToken } from '../../../../src/sdk/react/fetch-token.js'
+import { createTokenRoute } from '../../../../src/sdk/token/index.js'
+import { jwtSecret } from '../../../support/kinds-of-nodes.js'
+import { serve } from '../../../support/serve.js'
 import { publish, startNode } from '../../../support/test-nodes.js'
 import { unhurried } from '../../../support/unhurried.js'
 import { UnrulyProxy } from '../../../support/unruly-proxy.js'
-import { until } from '../../../support/until.js'
+import { inTime, until } from '../../../support/until.js'
 
 const patient = { ...unhurried, backoff: { firstMs: 5, maxMs: 50 } }
 
@@ -25,4 +30,62 @@ test('a message arrives through a proxy that closes a WebSocket at a compressed 
   await publish(node, 'news', { text: 'x'.repeat(600) })
   await until('the message arrives', () => received.length > 0)
   t.strictSame([errors, transports.at(-1)], [['transport_failed'], 'ws'])
+})
+
+test('small publishes pass a firewall that refuses their batch with status 403', async (t) => {
+  const node = await startNode(t)
+  const proxy = await UnrulyProxy.start(t, node.url, { maxBodyBytes: 8192 })
+  const bus = connect({ ...patient, servers: [proxy.url] })
+  t.teardown(() => bus.close())
+  const numbers = Array.from({ length: 200 }, (_, n) => n)
+  await inTime('all are stored', Promise.all(numbers.map((n) => bus.publish('news', { n, text: 'x'.repeat(200) }))))
+  const { messages } = await bus.history('news', { from: 'last:1000' })
+  t.strictSame(
+    messages.map(({ message }) => message['n']),
+    numbers,
+  )
+  t.ok(proxy.counts.tooLarge > 0)
+})
+
+for (const [documentCount, maxBodyBytes, tooLargeStatus] of [
+  [12, 8192, 403],
+  [60, 50_000, 413],
+] as const)
+  test(`no subscription ends if WebSockets fail, and a request for all gets status ${tooLargeStatus}`, async (t) => {
+    const node = await startNode(t, { auth: 'jwt', jwtSecret })
+    const proxy = await UnrulyProxy.start(t, node.url, { maxBodyBytes, tooLargeStatus })
+    const documents = Array.from({ length: documentCount }, (_, n) => `doc:${n}`)
+    const authorize = () => documents.map((channel) => ({ channel, publish: true }))
+    const route = createTokenRoute({ secret: jwtSecret, user: () => 'ann', authorize })
+    const request = () => new Request('http://app', { method: 'POST', body: '{"channels":["doc:0"]}' })
+    const token = async () => (await (await route(request())).json()) as { token: string }
+    const bus = connect({ ...patient, servers: [proxy.url], token })
+    t.teardown(() => bus.close())
+    const channels = documents.flatMap((name) => [name, `${name}:a`, `${name}:b`])
+    const statuses: string[] = []
+    const received = new Set<string>()
+    for (const channel of channels)
+      bus.subscribe(channel, () => received.add(channel), { onStatus: ({ type }) => statuses.push(type) })
+    await until('all are connected', () => statuses.length === channels.length)
+
+    proxy.faults.webSockets = 'block'
+    proxy.cut()
+    await Promise.all(channels.map((channel) => bus.publish(channel, {})))
+    await until('all have their message', () => received.size === channels.length || statuses.includes('ended'))
+    t.notOk(statuses.includes('ended'))
+    t.ok(proxy.counts.tooLarge > 0)
+  })
+
+test("a firewall's 403 for a large token request does not sign the user out, but the route's own does", async (t) => {
+  let isSignedIn = true
+  const { host } = await serve(t, async (request, response) => {
+    const { channels } = (await json(request)) as { channels: string[] }
+    response.writeHead(isSignedIn ? 200 : 403).end(JSON.stringify({ token: 'own', grants: channels }))
+  })
+  const { url } = await UnrulyProxy.start(t, `http://${host}`, { maxBodyBytes: 8192 })
+  const channels = Array.from({ length: 500 }, () => `doc:${crypto.randomUUID()}`)
+  const { signal } = new AbortController()
+  t.strictSame(await fetchToken(url, channels, signal), { token: 'own', grants: channels })
+  isSignedIn = false
+  t.equal(await fetchToken(url, channels, signal), null)
 })

@@ -232,14 +232,14 @@ test('a forbidden connection is tried with one newer token before its subscripti
   t.end()
 })
 
-test('the subscription that makes a request too large is found by halving, and ends alone', (t) => {
+test('the subscription that makes a request invalid is found by halving, and ends alone', (t) => {
   const script = new Script({ transport: 'sse' })
   script.subscribe('0')
   script.last.accept()
   const added = script.together(() => [...'1X34'].map((name) => script.subscribe(name)))
   const requests = [1, 2, 3, 4, 5].map(() => {
     const { last } = script
-    return (last.channels.includes('X') ? last.reply(errorReply(413, 'too_large')) : last.accept()).channels.join('')
+    return (last.channels.includes('X') ? last.reply(errorReply(400, 'bad_request')) : last.accept()).channels.join('')
   })
   t.strictSame(requests, ['01X34', '01X', '01', '01X', '0134'])
   t.strictSame(

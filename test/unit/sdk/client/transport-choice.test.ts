@@ -1,8 +1,11 @@
 // What the client does if a transport opens, but something between it and the node does not let everything through.
 import { test } from 'tap'
 import { Backlog } from '../../../../src/sdk/client/core/backlog.js'
+import { maxSmallRequestSize, mayBeTooLarge } from '../../../../src/sdk/client/core/failure.js'
+import { pollRoundMs } from '../../../../src/sdk/client/core/multiplexed-connection.js'
 import { maxStalls, upgradeDelay } from '../../../../src/sdk/client/core/transport-choice.js'
 import { a, type Call, messageFrame, Script } from './script.js'
+import { errorReply } from './world.js'
 
 const nameOf = ({ route, effect }: Call): string => (effect.url.includes('compress=0') ? 'plain socket' : route)
 
@@ -57,5 +60,44 @@ test('the client returns to compression, and later each time that it stalls agai
     script.awaitRetry()
     t.equal(script.awaitEnd(script.last.accept()), delayMs)
   }
+  t.end()
+})
+
+test('status 403 is about the size only if it comes from a proxy, and the request is not small', (t) => {
+  t.ok(mayBeTooLarge({ status: 403 }, maxSmallRequestSize + 1))
+  t.notOk(mayBeTooLarge({ status: 403 }, maxSmallRequestSize))
+  t.notOk(mayBeTooLarge({ status: 403, isFromNode: true }, maxSmallRequestSize + 1))
+  t.end()
+})
+
+test('subscriptions that do not fit into one request take turns in short polls', (t) => {
+  const script = new Script({ transport: 'sse' })
+  const all = script.together(() => [...'1234'].map((name) => script.subscribe(name)))
+  script.last.reply(errorReply(413, 'too_large'))
+  const polls = [1, 2, 3, 4].map(() => script.last.accept())
+  t.strictSame(
+    polls.map(({ channels, body }) => `${channels.join('')} ${body.timeout * 1000}`),
+    ['12 0', '34 0', `12 ${pollRoundMs / 2}`, `34 ${pollRoundMs / 2}`],
+  )
+  t.strictSame(
+    all.flatMap(({ types }) => types()),
+    Array(4).fill('connected'),
+  )
+  t.end()
+})
+
+test('a subscription that is too large by itself ends alone, and the others share a connection again', (t) => {
+  const script = new Script({ transport: 'sse' })
+  const all = script.together(() => [...'12X4'].map((name) => script.subscribe(name)))
+  for (let i = 0; i < 8; i++) {
+    const { last } = script
+    if (last.channels.includes('X')) last.reply(errorReply(413, 'too_large'))
+    else last.accept()
+  }
+  t.strictSame(
+    all.map(({ types }) => types().at(-1)),
+    ['connected', 'connected', 'ended', 'connected'],
+  )
+  t.strictSame([script.last.route, script.last.channels.toSorted()], ['events', [...'124']])
   t.end()
 })
