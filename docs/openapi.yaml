@@ -661,7 +661,7 @@ components:
     Tokens:
       description: Subscription tokens of the same user, which add channels to those of the connection's token. They apply to this subscription or publish only.
       type: array
-      items: { type: string, maxLength: 1400 }
+      items: { type: string, maxLength: 6144 }
       maxItems: 256
     SubscriptionNumber: { type: integer, minimum: 0, description: 'A number that the client chooses for a subscription. The frames of that subscription include it.' }
     Subscription:

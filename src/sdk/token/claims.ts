@@ -1,5 +1,6 @@
 // The arguments of `signToken`, which `sign.ts` and `server/auth/sign-token.ts` share. It imports nothing of
 // Node.js, because edge runtimes load it.
+import { maxGrantBytes, maxUserBytes } from '../../shared/token-limits.js'
 import { checkOptions } from '../client/core/options.js'
 
 /**
@@ -59,6 +60,16 @@ export const parseFirstSecret = (text: string, pemHint: string): string => {
   return secret.trim()
 }
 
+/** True if a name has 1 to `maxBytes` bytes and no control characters, as nodes demand of users and channels. */
+export const isValidName = (name: string, maxBytes: number): boolean =>
+  /^[^\p{Cc}\p{Cs}]+$/u.test(name) && new TextEncoder().encode(name).length <= maxBytes
+
+/** Returns a signed token. Throws TypeError if it is a grant that nodes would refuse for its size. */
+export const checkSize = (token: string, { grant }: TokenClaims): string => {
+  if (grant !== true || token.length <= maxGrantBytes) return token
+  throw new TypeError(`a grant may have at most ${maxGrantBytes} bytes: give it fewer channels, or a shorter info`)
+}
+
 /** Adds the claims `iat` and `exp`. Throws TypeError if the claims are not an object, or if `sub` or a time is invalid. */
 export const completeClaims = (claims: TokenClaims, options: SignOptions): TokenClaims => {
   checkOptions('signToken', options, ['expiresIn', 'keyId'])
@@ -69,6 +80,8 @@ export const completeClaims = (claims: TokenClaims, options: SignOptions): Token
     throw new TypeError('expiresIn must be a number of seconds above 0')
   if (String(claims.sub).includes('*'))
     throw new TypeError("sub must not contain *, which would match other users' channels: encode it, such as by %2A")
+  if (typeof claims.sub === 'string' && !isValidName(claims.sub, maxUserBytes))
+    throw new TypeError(`sub must have 1 to ${maxUserBytes} bytes without control characters`)
   const now = Math.floor(Date.now() / 1000)
   const all: { [claim: string]: unknown } = { iat: now, exp: now + Math.ceil(expiresIn), ...claims }
   all['iat'] ??= now

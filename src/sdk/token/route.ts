@@ -3,7 +3,7 @@
 import { parseJson } from '../../shared/parse-json.js'
 import { covers } from '../client/core/claims.js'
 import { checkOptions } from '../client/core/options.js'
-import type { SignOptions, TokenClaims } from './claims.js'
+import { isValidName, type SignOptions, type TokenClaims } from './claims.js'
 import { type SigningKey, signToken, toSigningKey } from './sign.js'
 
 /**
@@ -152,8 +152,7 @@ const parseRequest = (text: string | undefined) => {
   if (!names.every((name) => typeof name === 'string')) return undefined
 
   const prefixes = names.map((name) => name.split('*', 1).join(''))
-  const isValid = (name: string): boolean =>
-    /^[^\p{Cc}\p{Cs}]+$/u.test(name) && name.length <= tokenRouteLimits.maxNameLength
+  const isValid = (name: string): boolean => isValidName(name, tokenRouteLimits.maxNameLength)
   return { channels: [...new Set(prefixes.filter(isValid))], single: channel ? names[0] : undefined }
 }
 

@@ -1,5 +1,5 @@
 // `signToken` with only the Web Crypto API, so that it also runs in edge runtimes.
-import { completeClaims, parseFirstSecret, type SignOptions, type TokenClaims } from './claims.js'
+import { checkSize, completeClaims, parseFirstSecret, type SignOptions, type TokenClaims } from './claims.js'
 
 /** A `CryptoKey`. It is declared here, so that users need the type declarations of neither the DOM nor Node.js. */
 export interface SigningKey {
@@ -60,5 +60,5 @@ export const signToken = async (
   const header = { alg, typ: 'JWT', kid: options.keyId }
   const text = `${encodePart(header)}.${encodePart(completeClaims(claims, options))}`
   const signature = await crypto.subtle.sign({ name, hash: 'SHA-256' }, signer as never, toBytes(text))
-  return `${text}.${toBase64Url(new Uint8Array(signature))}`
+  return checkSize(`${text}.${toBase64Url(new Uint8Array(signature))}`, claims)
 }

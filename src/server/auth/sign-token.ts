@@ -1,6 +1,12 @@
 // `signToken`, with which a backend issues the tokens that its users present to the nodes.
 import { KeyObject } from 'node:crypto'
-import { completeClaims, parseFirstSecret, type SignOptions, type TokenClaims } from '../../sdk/token/claims.js'
+import {
+  checkSize,
+  completeClaims,
+  parseFirstSecret,
+  type SignOptions,
+  type TokenClaims,
+} from '../../sdk/token/claims.js'
 import { sign } from './jwt.js'
 
 export type { SignOptions, TokenClaims }
@@ -30,5 +36,6 @@ export const signToken = async (
   if (typeof key !== 'string' && !(key instanceof KeyObject))
     throw new TypeError('the key must be the secret as a string, or a private KeyObject')
   const signer = typeof key === 'string' ? Buffer.from(parseFirstSecret(key, 'createPrivateKey(pem)')) : key
-  return sign(completeClaims(claims, options), signer, keyId === undefined ? {} : { kid: keyId })
+  const token = sign(completeClaims(claims, options), signer, keyId === undefined ? {} : { kid: keyId })
+  return checkSize(token, claims)
 }

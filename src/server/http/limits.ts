@@ -1,4 +1,5 @@
 // The limits and timeouts of the client port, with their defaults.
+import { maxGrantBytes } from '../../shared/token-limits.js'
 import { sheddingDefaults } from '../runtime/work-queue.js'
 
 /**
@@ -231,9 +232,9 @@ export const httpDefaults = {
    * succeeded. centrifuge-js sends all its subscriptions in that message. The default suffices for
    * `maxSubscriptionsPerConnection` subscribe commands, each with the longest channel, token and cursor.
    */
-  maxReconnectBytes: 8 * 2 ** 20,
+  maxReconnectBytes: 13 * 2 ** 20,
   /** The maximum size in bytes of a subscription token. */
-  maxSubscriptionTokenBytes: 1400,
+  maxSubscriptionTokenBytes: maxGrantBytes,
   /** The most subscription tokens of one subscription or publish. Each channel is looked up in all of them. */
   maxSubscriptionTokens: 256,
   /** How long a Centrifugo client waits for the error if the token of its connect command is refused. */

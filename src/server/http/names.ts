@@ -1,6 +1,7 @@
 // Checks the names that clients send: of channels, tenants, users and idempotency keys.
 
 import { NodeError } from '../../shared/errors.js'
+import { maxUserBytes } from '../../shared/token-limits.js'
 import { readInteger, readString, refuse } from '../json/fields.js'
 import type { JsonReader } from '../json/reader.js'
 import type { HttpOptions } from './limits.js'
@@ -37,9 +38,6 @@ export const checkTenant = (name: string, { maxChannelBytes }: NameLimits): stri
   if (isValidName(name, maxChannelBytes) && name !== '.' && name !== '..') return name
   return refuse(`a tenant's name is 1 to ${maxChannelBytes} bytes without control characters, and not . or ..`)
 }
-
-/** The longest `sub`, in bytes. OpenID Connect allows 255. */
-export const maxUserBytes = 256
 
 export const checkUser = (user: string): string =>
   isValidName(user, maxUserBytes) ? user : refuse(`user must be the sub of a token, of 1 to ${maxUserBytes} bytes`)

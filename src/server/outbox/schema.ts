@@ -1,6 +1,7 @@
 // The SQL that `carillon outbox-schema` prints. docs/integrations/outbox.md describes the columns.
+
+import { maxUserBytes } from '../../shared/token-limits.js'
 import { httpDefaults } from '../http/limits.js'
-import { maxUserBytes } from '../http/names.js'
 
 const isName = (column: string, maxBytes = httpDefaults.maxChannelBytes): string =>
   `octet_length(${column}) BETWEEN 1 AND ${maxBytes} AND ${column} !~ '[[:cntrl:]]'`

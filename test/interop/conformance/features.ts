@@ -9,7 +9,8 @@ import { signToken, type TokenClaims } from '../../../src/index.js'
 import { type BusEvent, type Client, connect, type History } from '../../../src/sdk/client/index.js'
 import { cancelStream, readStream, writeStream } from '../../../src/sdk/streams/index.js'
 import { createTokenRoute } from '../../../src/sdk/token/index.js'
-import { maxUserBytes } from '../../../src/server/http/names.js'
+import { sign } from '../../../src/server/auth/jwt.js'
+import { maxUserBytes } from '../../../src/shared/token-limits.js'
 import { Sdk } from '../../support/centrifugo.js'
 import { apiKey, jwtSecret, type Way } from '../../support/kinds-of-nodes.js'
 import { SocketReader } from '../../support/push-clients.js'
@@ -338,8 +339,10 @@ export const features: Readonly<Record<string, (t: Test, place: Place) => Promis
     )
     const forTryton = await post(way, 'bus', await tokenOf({}), { channels: [channel], last_message: first })
     t.strictSame(forTryton, { channel, message: { message_id: forTryton.message.message_id } }, 'Tryton gets no sender')
+    const iat = Math.floor(Date.now() / 1000)
     for (const claims of [{}, { sub: 'x'.repeat(maxUserBytes + 1) }]) {
-      const { error } = await post(way, 'bus/publish', await tokenOf({ ...claims, sender: true }), {}, 401)
+      const token = sign({ ...claims, iat, exp: iat + 3600, sender: true }, Buffer.from(jwtSecret), {})
+      const { error } = await post(way, 'bus/publish', token, {}, 401)
       t.match(error.message, /sender needs a claim sub|claim sub must have 1 to/)
     }
   },

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from ._arguments import check_duration, check_optional_function
-from ._tokens import read_signing_key, sign_token
+from ._tokens import is_valid_name, read_signing_key, sign_token
 
 # The limits of one request. A node allows as many channels on one connection.
 MAX_CHANNELS = 10_000
@@ -21,7 +21,6 @@ MAX_BODY_BYTES = 2**21
 MAX_NAME_LENGTH = 256
 
 _ROOM_PREFIX = 'presence:'
-_VALID_NAME = re.compile(r'[^\x00-\x1f\x7f-\x9f\ud800-\udfff]+')
 
 
 @dataclass(frozen=True)
@@ -151,7 +150,7 @@ def _parse_body(body: bytes) -> tuple[list[str] | None, str | None]:
     if not isinstance(names, list) or len(names) > MAX_CHANNELS or not all(isinstance(name, str) for name in names):
         return None, None
     prefixes = dict.fromkeys(name.partition('*')[0] for name in names)
-    return [name for name in prefixes if _VALID_NAME.fullmatch(name) and len(name) <= MAX_NAME_LENGTH], single
+    return [name for name in prefixes if is_valid_name(name, MAX_NAME_LENGTH)], single
 
 
 def _to_grant_claims(grant: str | Grant, user: Mapping[str, Any]) -> dict[str, Any]:

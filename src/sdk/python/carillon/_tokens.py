@@ -22,6 +22,10 @@ _TYPOGRAPHIC_SPACES = ''.join(chr(code) for code in range(0x2000, 0x200B))
 _SPACES = ' \t\n\v\f\r\xa0\u1680\u2028\u2029\u202f\u205f\u3000\ufeff' + _TYPOGRAPHIC_SPACES
 # A token is renewed this long before it expires, or after three quarters of its lifetime if that is later.
 _RENEWAL_LEAD_SECONDS = 30
+# The nodes' limits for the claim `sub`, and for a token with the claim `grant`.
+MAX_USER_BYTES = 256
+MAX_GRANT_BYTES = 6 * 1024
+_VALID_NAME = re.compile(r'[^\x00-\x1f\x7f-\x9f\ud800-\udfff]+')
 
 
 class TokenTypeError(TypeError):
@@ -42,7 +46,15 @@ def sign_token(claims: Mapping[str, Any], secret: str | bytes, expires_in: float
     payload = _to_base64url(encode(_complete_claims(claims, expires_in)))
     signed_part = f'{header}.{payload}'
     signature = _to_base64url(hmac.digest(key.encode(), signed_part.encode(), 'sha256'))
-    return f'{signed_part}.{signature}'
+    token = f'{signed_part}.{signature}'
+    if claims.get('grant') is True and len(token) > MAX_GRANT_BYTES:
+        raise ValueError(f'a grant may have at most {MAX_GRANT_BYTES} bytes: give it fewer channels, or a shorter info')
+    return token
+
+
+def is_valid_name(name: str, max_bytes: int) -> bool:
+    """Return whether a name has 1 to `max_bytes` bytes and no control characters, as nodes demand."""
+    return bool(_VALID_NAME.fullmatch(name)) and len(name.encode()) <= max_bytes
 
 
 def _complete_claims(claims: Mapping[str, Any], expires_in: float) -> dict[str, Any]:
@@ -53,6 +65,8 @@ def _complete_claims(claims: Mapping[str, Any], expires_in: float) -> dict[str, 
     now = int(time.time())
     if '*' in str(claims.get('sub')):
         raise ValueError("sub must not contain *, which would match other users' channels: encode it, such as by %2A")
+    if isinstance(claims.get('sub'), str) and not is_valid_name(claims['sub'], MAX_USER_BYTES):
+        raise ValueError(f'sub must have 1 to {MAX_USER_BYTES} bytes without control characters')
     completed = {'iat': now, 'exp': now + math.ceil(expires_in), **claims}
     if completed['iat'] is None:
         completed['iat'] = now

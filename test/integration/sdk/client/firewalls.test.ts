@@ -4,6 +4,8 @@ import { test } from 'tap'
 import { connect } from '../../../../src/sdk/client/browser.js'
 import { fetchToken } from '../../../../src/sdk/react/fetch-token.js'
 import { createTokenRoute } from '../../../../src/sdk/token/index.js'
+import { httpDefaults } from '../../../../src/server/http/limits.js'
+import { maxUserBytes } from '../../../../src/shared/token-limits.js'
 import { jwtSecret } from '../../../support/kinds-of-nodes.js'
 import { serve } from '../../../support/serve.js'
 import { publish, startNode } from '../../../support/test-nodes.js'
@@ -88,4 +90,19 @@ test("a firewall's 403 for a large token request does not sign the user out, but
   t.strictSame(await fetchToken(url, channels, signal), { token: 'own', grants: channels })
   isSignedIn = false
   t.equal(await fetchToken(url, channels, signal), null)
+})
+
+test("a node accepts the token route's grant for the longest document name, user ID and info", async (t) => {
+  const node = await startNode(t, { auth: 'jwt', jwtSecret })
+  const channel = 'd'.repeat(httpDefaults.maxChannelBytes)
+  const info = { text: 'i'.repeat(httpDefaults.maxInfoBytes - '{"text":""}'.length) }
+  const authorize = () => [{ channel, publish: true, info }]
+  const route = createTokenRoute({ secret: jwtSecret, user: () => 'u'.repeat(maxUserBytes), authorize })
+  const response = await route(
+    new Request('http://app', { method: 'POST', body: JSON.stringify({ channels: [channel] }) }),
+  )
+  const tokens = (await response.json()) as { token: string }
+  const bus = connect({ ...patient, servers: [node.url], token: () => tokens })
+  t.teardown(() => bus.close())
+  await t.resolves(bus.publish(channel, {}))
 })
