@@ -1,6 +1,7 @@
 // `carillon bench`: turns the flags into settings, starts the nodes, measures every run and prints the report.
 // bin/carillon.ts adds this command to the program. The exit status is 1 if a message was lost, if a node that the
-// command started has crashed, or if a result is worse than the baseline or too noisy to compare.
+// command started has crashed, if a node in `--server` is down at the end, or if a result is worse than the
+// baseline or too noisy to compare.
 
 import { randomBytes } from 'node:crypto'
 import { access, constants, stat, writeFile } from 'node:fs/promises'
@@ -235,6 +236,9 @@ const isSameFile = async (...names: readonly (string | undefined)[]): Promise<bo
   return a !== undefined && a.ino === b?.ino && a.dev === b.dev
 }
 
+const requestReadiness = (url: string): Promise<unknown> =>
+  requestAnyNode([url], { path: '/readyz', timeoutMs: serverCheckTimeoutMs })
+
 /**
  * Throws unless the external nodes (`--server`) are ready and form one cluster. Otherwise the report would count nodes
  * that did not take part in the benchmark.
@@ -242,7 +246,7 @@ const isSameFile = async (...names: readonly (string | undefined)[]): Promise<bo
 const checkServers = async (urls: readonly string[]): Promise<void> => {
   const urlByOldestMember = new Map<string, string>()
   for (const url of urls) {
-    await awaitOutcome(requestAnyNode([url], { path: '/readyz', timeoutMs: serverCheckTimeoutMs }))
+    await awaitOutcome(requestReadiness(url))
     // Check that the given nodes form one cluster: they must all report the same oldest member. Skip the check if a
     // proxy blocks `/cluster`; the benchmark report then still shows how many replicas each message had.
     const { text } = await requestCluster([url], serverCheckTimeoutMs).catch(() => ({ text: '{}' }))
@@ -326,6 +330,18 @@ const findDefect = (result: BenchResult): string | undefined => {
   return undefined
 }
 
+/**
+ * Returns why the results are invalid if an external node has stopped during a run, and is still down. A node that is
+ * ready again does not count, because users may restart one on purpose, and a proxy's URL may reach another each time.
+ */
+const findOutage = async (results: readonly BenchResult[]): Promise<string | undefined> => {
+  for (const url of new Set(results.flatMap(({ runs }) => runs.flatMap(({ died }) => died)))) {
+    const isReady = await requestReadiness(url).then(Boolean, () => false)
+    if (!isReady) return `the node at ${url} stopped during the benchmark, and is not ready. Check its log.`
+  }
+  return undefined
+}
+
 /** Returns the reason why the comparison with the baseline fails, or undefined if the comparison passes. */
 const findRegression = (comparisons: readonly Comparison[], threshold: number): string | undefined => {
   const worse = comparisons.find(({ verdict, change }) => verdict === 'slower' && Math.abs(change) * 100 > threshold)
@@ -372,7 +388,7 @@ const bench = async (names: readonly string[], flags: BenchFlags, command: Comma
   })
   const described = results.map((result) => ({ ...result, summary: summarize(result), baseline: undefined }))
   const json = JSON.stringify({ ...report, results: described })
-  const defect = results.map(findDefect).find(Boolean)
+  const defect = results.map(findDefect).find(Boolean) ?? (await findOutage(results))
   const comparisons = results.flatMap((result) => result.comparisons)
   const regression = findRegression(comparisons, flags.threshold)
 

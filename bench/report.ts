@@ -267,7 +267,7 @@ export const listNotes = (result: ComparedResult): readonly string[] => {
   // A note that does not apply evaluates to a falsy value, and is dropped at the end.
   return [
     lacksMetrics &&
-      'Could not read /metrics. To see CPU, memory and load per node, set CARILLON_TOKEN to an admin API key.',
+      'Could not read /metrics. To see CPU, memory and load per node, set CARILLON_TOKEN to an API key with the permissions "admin publish=bench-* subscribe=bench-*".',
     hasUnlistedNodes(settings, steps) &&
       'CPU, memory and load cover only the nodes in --server, not the whole cluster.',
     shown.some(({ wasCapped }) => wasCapped) &&

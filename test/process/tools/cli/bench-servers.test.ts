@@ -7,6 +7,7 @@ import { version } from '../../../../src/server/runtime/version.js'
 import { brief, runBench, startDropper, startProxy, startShedder, unwrap } from '../../../support/bench.js'
 import { Cli, run } from '../../../support/cli.js'
 import { ProcessCluster } from '../../../support/node-processes.js'
+import { readText } from '../../../support/paths.js'
 import { ask } from '../../../support/request.js'
 import { startNode } from '../../../support/test-nodes.js'
 import { until } from '../../../support/until.js'
@@ -122,13 +123,32 @@ test('a node with access control needs credentials, and shows its metrics only t
   t.match(await run(args, '', { ...env, CARILLON_JWT_SECRET: 'x'.repeat(32) }), { code: 1, stderr: /signature/ })
 })
 
+test('the API key that the report and the guide recommend is enough', async (t) => {
+  const permissions = 'admin publish=bench-* subscribe=bench-*'
+  const key = 'b'.repeat(32)
+  const folder = t.testdir({ keys: `${key} ${permissions}\n${'c'.repeat(32)} publish=* subscribe=*\n` })
+  const { url } = await startNode(t, { auth: 'jwt', jwtSecret: 'k'.repeat(32), apiKeyFile: `${folder}/keys` })
+  const args = ['bench', '--server', url, '--rate', '50', ...brief]
+  t.match(unwrap((await run(args, '', { CARILLON_TOKEN: 'c'.repeat(32) })).stdout), permissions)
+  const { code, stdout, stderr } = await run(args, '', { CARILLON_TOKEN: key })
+  t.equal(code, 0, stderr)
+  t.notMatch(unwrap(stdout), 'Could not read')
+  t.match(readText('docs/operations/benchmarking.md'), permissions)
+})
+
 test('a limit on the publish rate ends the benchmark', async (t) => {
   const { url } = await startNode(t, { publishRate: 5, publishBurst: 20 })
   t.match(await run(['bench', '--server', url, '--rate', '100', ...brief]), { code: 1, stderr: /--publish-rate/ })
 })
 
 /** Starts a benchmark, and calls `disturb` as soon as its messages flow. */
-const runDisturbed = async (t: Test, cluster: ProcessCluster, workload: string, disturb: () => Promise<unknown>) => {
+const runDisturbed = async (
+  t: Test,
+  cluster: ProcessCluster,
+  workload: string,
+  disturb: () => Promise<unknown>,
+  expectedCode = 0,
+) => {
   const countCommitted = async (): Promise<number> => (await cluster.nodes[0]?.status())?.counters['committed'] ?? 0
   const before = await countCommitted()
   const load = [...brief, '--subscribers', '30', '--rate', '100', '--duration', '3', '--json']
@@ -137,7 +157,7 @@ const runDisturbed = async (t: Test, cluster: ProcessCluster, workload: string, 
   await until('messages flow', async () => (await countCommitted()) > before)
   await disturb()
   const { code, stdout, stderr } = await cli.ended
-  t.equal(code, 0, stderr)
+  t.equal(code, expectedCode, stderr)
   const { results }: BenchReport = JSON.parse(stdout)
   t.match(results, [{ runs: [{ checked: 300, faults: createFaultCounts() }] }])
   return results[0]?.runs[0]
@@ -159,8 +179,8 @@ test('a benchmark reports nodes that pause or stop', async (t) => {
     t.ok((step?.latency?.max ?? 0) >= 900, `the maximum is ${step?.latency?.max} ms`)
   })
 
-  await t.test('a clean stop loses nothing, and the report names the node', async (t) => {
-    const result = await runDisturbed(t, cluster, 'channels', async () => third?.stop())
+  await t.test('a clean stop loses nothing, but the benchmark names the node and fails', async (t) => {
+    const result = await runDisturbed(t, cluster, 'channels', async () => third?.stop(), 1)
     t.equal(result?.died.includes(third?.url ?? ''), true)
   })
 })
