@@ -71,6 +71,8 @@ export interface NodeStatus extends Status {
   readonly machine?: string
   /** How many users and messages fit into the node. */
   readonly capacity?: Capacity
+  /** Present if the node holds bans or revocations, and has nowhere to save them. */
+  readonly unsaved_revocations?: true
 }
 
 export interface NodeParts {
@@ -246,9 +248,12 @@ export class NodeRuntime implements NodeHandle {
 
   saveRevocations(): Promise<boolean | undefined> {
     if (this.stateFile) return this.stateFile.flush()
+    return Promise.resolve(this.#othersSaveRevocations ? undefined : false)
+  }
+
+  get #othersSaveRevocations(): boolean {
     const isFollower = this.config.options.observe.length > 0 || this.#parts.role?.part === 'worker'
-    const othersSave = isFollower || this.#transport.savesRevocations
-    return Promise.resolve(othersSave ? undefined : false)
+    return isFollower || this.#transport.savesRevocations === true
   }
 
   purgesOf(tenant: string): Purges | undefined {
@@ -285,8 +290,11 @@ export class NodeRuntime implements NodeHandle {
     const { secretFingerprint } = this.config
     const { machine } = this.config.options
     const unreached = engine.ready ? [] : (this.#transport.unreached ?? [])
+    const hasRevocations = Boolean(this.revocations?.byUser.size)
+    const hasUnsavedRevocations = hasRevocations && !this.stateFile && !this.#othersSaveRevocations
     return {
       ...engine,
+      ...(hasUnsavedRevocations && { unsaved_revocations: true }),
       counters: { ...engine.counters, ...this.#transport.counters, ...this.#connectors?.counters },
       gauges: {
         ...engine.gauges,

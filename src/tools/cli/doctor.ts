@@ -1,16 +1,16 @@
 // `carillon doctor`: examines a running cluster from outside and changes nothing. It requests `/cluster` from every
 // given URL and from every node that a response lists, and compares the responses. `/cluster/nodes` supplies the
-// reports of nodes that it cannot reach itself. It also opens an SSE connection, to test any proxy in between. Each
+// reports of nodes that it cannot reach itself. It also tries each transport, to test any proxy in between. Each
 // finding says what is wrong and what to do. Anything that could not be checked is reported as unchecked.
 import type { Command } from 'commander'
-import { createAuthHeaders, requestNode } from '../../sdk/client/direct-request.js'
+import { requestNode } from '../../sdk/client/direct-request.js'
 import { CarillonError, UnreachableError } from '../../sdk/client/index.js'
 import type { NodeStatus } from '../../server/node/node.js'
 import { examineTryton, NoResponseError } from '../../server/protocols/tryton/index.js'
 import { type DoctorFinding, describeNoLink, failure, ok, warning } from '../../shared/diagnosis.js'
-import { parseJson } from '../../shared/parse-json.js'
 import { awaitOutcome, readUserToken, requestCluster } from './client.js'
 import { checkOutbox } from './doctor-outbox.js'
+import { checkTransports } from './doctor-transports.js'
 import { createClientCommand, localServers, parseServers, type ServerFlags } from './flags.js'
 import { countMembers, formatClockWarning, formatQuorumWarning, hintAtLostQuorum, listUnlinked } from './status.js'
 import { CommandError, print } from './terminal.js'
@@ -21,54 +21,6 @@ export interface DoctorReport extends NodeStatus {
   /** The ids of the members in the node's view. */
   readonly view_ids?: readonly string[]
   readonly alone?: boolean
-}
-
-/**
- * A node sends the first SSE event immediately. If that event takes longer than this, a proxy is buffering the
- * response.
- */
-const bufferedMs = 3000
-
-/**
- * True if the response comes from a node's admin port, which does not serve SSE. A proxy's 404 would have a different
- * body.
- */
-const isAdminPort = async (response: Response): Promise<boolean> =>
-  response.status === 404 && /"code":"not_found"/.test(await response.text())
-
-/** Explains why an SSE request was refused, based on the first bytes of the response. */
-const explainRefusal = (events: string): string => {
-  const data = parseJson(/^data: ?(.*)$/m.exec(events)?.[1] ?? '')
-  const { message, limit } = (data as { error?: { message: string; limit?: string } } | undefined)?.error ?? {}
-  if (limit === 'queue_delay') return 'is overloaded and refuses new subscribers'
-  if (limit) return `has reached its ${limit} limit and refuses new subscribers`
-  return `refuses subscribers: ${message ?? 'its nodes are not ready, at capacity, or have mismatched auth settings'}`
-}
-
-/** Opens an SSE connection, to detect a proxy that buffers responses until they are complete. */
-const checkEvents = async (url: string, tenant: string, timeoutMs: number): Promise<DoctorFinding | undefined> => {
-  const headers = { Accept: 'text/event-stream', ...createAuthHeaders(readUserToken()) }
-  const signal = AbortSignal.timeout(Math.min(timeoutMs, bufferedMs))
-  try {
-    const path = `/${encodeURIComponent(tenant)}/bus/events?channel=carillon-doctor`
-    const response = await fetch(url + path, { headers, signal })
-    if (response.status === 401 || response.status === 403)
-      return warning(`SSE was not checked (HTTP ${response.status}). Set CARILLON_TOKEN to a token that may subscribe.`)
-    if (await isAdminPort(response)) return undefined
-    if (!response.ok) return failure(`${url} refuses SSE connections with HTTP ${response.status}.`)
-
-    const chunk = await response.body?.getReader().read()
-    const first = new TextDecoder().decode(chunk?.value)
-    // Status 200 does not prove that the SSE request was accepted, so check the first event too. A node that refuses
-    // the request sends the event `end`, and a proxy configured as documented sends no event.
-    if (!/^event: ?position$/m.test(first)) return failure(`${url} ${explainRefusal(first)}.`)
-    return ok(`SSE works through ${url}.`)
-  } catch (error) {
-    const { name, message, cause } = error as Error
-    if (name !== 'TimeoutError')
-      return failure(`Cannot open an SSE connection to ${url}: ${cause instanceof Error ? cause.message : message}.`)
-    return failure(`A proxy at ${url} buffers SSE. To turn that off, see docs/operations/load-balancing.md.`)
-  }
 }
 
 type ReportedNode = Pick<NodeStatus['members'][number], 'id' | 'name' | 'url' | 'address' | 'state' | 'ready'>
@@ -322,6 +274,13 @@ const checkQuotas = ({ name, gauges }: DoctorReport): readonly DoctorFinding[] =
     return usage >= quotaWarningUsage ? warning(`${state} Requests that exceed it are refused. ${advice}`) : []
   })
 
+/** Warns about the nodes that hold bans or revocations only in memory. */
+const checkRevocations = (reports: readonly DoctorReport[]): readonly DoctorFinding[] => {
+  const nodes = reports.filter(({ unsaved_revocations }) => unsaved_revocations)
+  const risk = `Bans and revocations are not saved by ${joinNames(nodes)}. A stop of all nodes may lift them.`
+  return nodes.length > 0 ? [warning(`${risk} Set --state-file, or on JetStream --jetstream-storage file.`)] : []
+}
+
 /** The responses to `/cluster`, by URL. A URL has several responses if it is a proxy in front of several nodes. */
 type ClusterResponses = Map<string, readonly ClusterResponse[]>
 
@@ -441,7 +400,7 @@ const checkReachability = (
 
 /**
  * Checks a running cluster from outside, and changes nothing. Collects the `/cluster` reports of all nodes, runs every
- * check on them, and tests SSE at each given URL that responds. Returns the findings without duplicates.
+ * check on them, and tests the transports at each given URL that responds. Returns the findings without duplicates.
  */
 export const examineCluster = async ({ server, tenant, timeout }: ServerFlags): Promise<readonly DoctorFinding[]> => {
   const timeoutMs = timeout * 1000
@@ -465,6 +424,7 @@ export const examineCluster = async ({ server, tenant, timeout }: ServerFlags): 
     ...checkMachines(reports),
     ...reports.flatMap(checkFailover),
     ...reports.flatMap(checkQuotas),
+    ...checkRevocations(reports),
     ...checkOutbox(reports),
     ...checkVersions(reports),
     ...describeCapacities(reports),
@@ -480,11 +440,11 @@ export const examineCluster = async ({ server, tenant, timeout }: ServerFlags): 
   const isHealthy = count > 0 && found.every(({ state }) => state !== 'error')
   const subject = count === 2 ? 'Both nodes' : `All ${count} nodes`
   const summary = count === 1 ? 'The node is ready.' : `${subject} are ready and connected.`
-  const events = await Promise.all(responding.map((url) => checkEvents(url, tenant, timeoutMs)))
+  const transports = await Promise.all(responding.map((url) => checkTransports(url, tenant, timeoutMs)))
   const findings = [
     ...(isHealthy ? [ok(summary)] : []),
     ...found.toSorted((a, b) => Number(b.state === 'error') - Number(a.state === 'error')),
-    ...events.filter((finding) => finding !== undefined),
+    ...transports.flat(),
   ]
   // Several nodes may report the same problem, so remove duplicates.
   const findingsByText = new Map(findings.map((finding) => [finding.text, finding]))

@@ -2,8 +2,13 @@
 // test/process/tools/cli/doctor.test.ts runs the command against real nodes.
 import type { ServerResponse } from 'node:http'
 import { type Test, test } from 'tap'
+import { WebSocketServer } from 'ws'
+import { signToken } from '../../../../src/index.js'
 import { examineCluster } from '../../../../src/tools/cli/doctor.js'
+import { clientAt, jwtSecret } from '../../../support/kinds-of-nodes.js'
 import { serve } from '../../../support/serve.js'
+import { startNode } from '../../../support/test-nodes.js'
+import { UnrulyProxy } from '../../../support/unruly-proxy.js'
 
 interface Scenario {
   /** Changes to the reports of the nodes a and b. A number is the status of a refusal. */
@@ -21,7 +26,7 @@ const examine = async (t: Test, scenario: Scenario): Promise<string[]> => {
   for (const name of ['a', 'b'] as const) {
     const own = { id: name, name, ready: true }
     const changes = scenario[name]
-    const { host } = await serve(t, ({ url }, response) => {
+    const { host, server } = await serve(t, ({ url }, response) => {
       const report = {
         ...own,
         version: '1',
@@ -33,9 +38,11 @@ const examine = async (t: Test, scenario: Scenario): Promise<string[]> => {
       }
       const error = { code: changes === 401 ? 'unauthorized' : 'forbidden', message: 'no' }
       if (url?.includes('/events')) events(response)
+      else if (url?.includes('/poll')) response.end('{"cursor":"c"}')
       else if (typeof changes === 'number') response.writeHead(changes).end(JSON.stringify({ error }))
       else response.end(JSON.stringify({ ...report, ...changes }))
     })
+    new WebSocketServer({ server }).on('connection', (socket) => socket.send('{"type":"subscribed"}'))
     const member = {
       ...own,
       url: `http://${host}`,
@@ -57,6 +64,8 @@ test('a healthy cluster is reported as healthy', async (t) => {
     'ok Both nodes are ready and connected',
     'ok Version 1 is running on a, b',
     'ok SSE works through URL',
+    'ok Long polling works through URL',
+    'ok WebSockets work through URL',
   ])
   t.equal((await examine(t, { listed: { state: 'left' } }))[0], 'ok The node is ready')
   t.notMatch((await examine(t, { b: { unready: 'why' } })).join(), /are ready/)
@@ -161,8 +170,14 @@ const cases: Record<string, readonly [Scenario, ...findings: string[]]> = {
     'error The nodes use different secrets (a x, b y)',
   ],
   'uneven load, which all nodes report': [{ a: { skew: 'Uneven' }, b: { skew: 'Very uneven' } }, 'warning Uneven'],
-  'push connections that need a token': [respond(401), 'warning SSE was not checked (HTTP 401)'],
-  'push connections that need a permission': [respond(403), 'warning SSE was not checked (HTTP 403)'],
+  'push connections that need a token': [
+    respond(401),
+    'warning SSE, long polling and WebSockets were not checked (HTTP 401)',
+  ],
+  'push connections that need a permission': [
+    respond(403),
+    'warning SSE, long polling and WebSockets were not checked (HTTP 403)',
+  ],
   'an admin port': [respond(404, '{"error":{"code":"not_found"}}')],
   'a proxy without the route': [respond(404), 'error URL refuses SSE connections with HTTP 404'],
   'a proxy that drops push connections': [
@@ -179,3 +194,30 @@ for (const [name, [scenario, ...expected]] of Object.entries(cases))
       expected,
     )
   })
+
+const examineUrl = async (url: string): Promise<string> => {
+  const findings = await examineCluster({ server: [url], tenant: 'main', timeout: 60 })
+  return findings.map(({ state, text }) => `${state} ${text}`).join('\n')
+}
+
+test('the doctor tries each transport through the address that it is given', async (t) => {
+  const proxy = await UnrulyProxy.start(t, (await startNode(t)).url, {})
+  t.match(await examineUrl(proxy.url), /^ok SSE works.*\nok Long polling works.*\nok WebSockets work/m)
+  proxy.faults = { webSockets: 'block' }
+  t.match(await examineUrl(proxy.url), /^warning WebSockets fail through .* Centrifugo's SDKs cannot connect/m)
+  proxy.faults = { maxBodyBytes: 0 }
+  t.match(await examineUrl(proxy.url), /^error Long polling fails through .*status 403/m)
+})
+
+test('the doctor reports a ban that a node has not saved', async (t) => {
+  process.env['CARILLON_TOKEN'] = await signToken({ admin: true, subscribe: '*' }, jwtSecret)
+  t.teardown(() => delete process.env['CARILLON_TOKEN'])
+  for (const stateFile of ['off', `${t.testdir()}/state`]) {
+    const { url } = await startNode(t, { auth: 'jwt', jwtSecret, stateFile })
+    t.notMatch(await examineUrl(url), /not saved/)
+    await clientAt(t, { name: url, url, transport: 'ws' }, { revoke: true }).revoke('eve', { ban: 'forever' })
+    const findings = await examineUrl(url)
+    t.equal(/^warning Bans and revocations are not saved/m.test(findings), stateFile === 'off')
+    t.match(findings, /^ok WebSockets work/m)
+  }
+})
