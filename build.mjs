@@ -18,7 +18,12 @@ import {
 import { createRequire } from 'node:module'
 import { dirname, join, resolve } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import { build } from 'esbuild'
+
+const { build } = await import('esbuild').catch((error) => {
+  if (error.code !== 'ERR_MODULE_NOT_FOUND') throw error
+  console.error('The build tools are not installed. Run `npm ci` in the checkout first.')
+  process.exit(1)
+})
 
 process.chdir(fileURLToPath(new URL('.', import.meta.url)))
 

@@ -43,3 +43,12 @@ test('a build that fails leaves the program as it was', (t) => {
   t.equal(readFileSync(join(folder, 'dist/bin/carillon.js'), 'utf8'), program)
   t.end()
 })
+
+test('npm pack in a fresh clone says what to run first', (t) => {
+  const folder = emptyFolder(t)
+  for (const path of ['package.json', 'build.mjs']) cpSync(join(root, path), join(folder, path))
+  const result = npm(folder, ['pack'])
+  t.match(result, { status: 1, stderr: /Run `npm ci` in the checkout first/ })
+  t.notMatch(result, { stderr: /ERR_MODULE_NOT_FOUND/ })
+  t.end()
+})
