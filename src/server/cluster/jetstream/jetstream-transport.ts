@@ -26,6 +26,7 @@ import { erase } from './erase.js'
 import {
   checkVersion,
   connectionOptions,
+  describeConnectError,
   isPermanent,
   type JetStreamOptions,
   loadNats,
@@ -211,7 +212,7 @@ class JetStreamTransport implements ClusterTransport {
       if (this.#closed) await connection.close()
       else await this.#setUpConnection(connection)
     } catch (error) {
-      this.#connectLater(getErrorMessage(error))
+      this.#connectLater(describeConnectError(error))
     }
   }
 

@@ -2,6 +2,7 @@
 import type * as JetStream from '@nats-io/jetstream'
 import type * as Transport from '@nats-io/transport-node'
 import type { NodeConnectionOptions } from '@nats-io/transport-node'
+import { getErrorMessage } from '../../../shared/error-message.js'
 import { NodeError } from '../../../shared/errors.js'
 import type { ClusterTransportOptions } from '../transport.js'
 
@@ -56,10 +57,21 @@ export const isFull = ({ code, message }: Error & { readonly code?: unknown }): 
   limitErrorCodes.includes(code) ||
   /maximum bytes exceeded|exceeds (account|maximum)|insufficient storage/.test(message)
 
+const permanentErrors = /Permissions Violation|upgrade NATS|replicas > 1|no suitable peers|server limit|consumers limit/
+
 /** True if repeating the request cannot help until an operator has changed NATS. */
 export const isPermanent = (error: unknown): error is Error =>
-  error instanceof Error &&
-  (isFull(error) || /Permissions Violation|upgrade NATS|replicas > 1|no suitable peers/.test(error.message))
+  error instanceof Error && (isFull(error) || permanentErrors.test(error.message))
+
+/**
+ * Returns why a connection attempt has failed. The client library has no useful error if a server accepts the connection
+ * and then stays silent, as one does that waits for a TLS handshake.
+ */
+export const describeConnectError = (error: unknown): string => {
+  const message = getErrorMessage(error)
+  if (!/undefined error|^timeout$/i.test(message)) return message
+  return 'the server has sent no greeting: check the address and the network. If NATS has handshake_first: true, set it to "auto"'
+}
 
 const packages = ['@nats-io/transport-node', '@nats-io/jetstream'] as const
 

@@ -264,9 +264,11 @@ const withConsumer = async <Result>(
 }
 
 /** Returns the first messages of a pull consumer, within `limits`. One message is returned even if it exceeds them. */
-const pullPage = async (access: NatsAccess, { stream_name, name }: ConsumerInfo, limits: PullLimits) => {
+const pullPage = async (access: NatsAccess, { stream_name, name, config }: ConsumerInfo, limits: PullLimits) => {
   const consumer = `${stream_name}.${name}`
-  let page = await pull(access, consumer, limits)
+  // NATS gives each consumer its `max_request_batch`, and refuses a larger pull with the same status as ends a full one.
+  const batch = Math.min(limits.batch, config.max_batch || limits.batch)
+  let page = await pull(access, consumer, { ...limits, batch })
   if (!page) await sleep(pageLimits.retryMs)
   if (!page || page.length === 0) page = await pull(access, consumer, { batch: 1 })
   if (!page) throw new Error('the consumer is unavailable')

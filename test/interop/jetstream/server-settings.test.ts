@@ -1,0 +1,56 @@
+// Limits and TLS settings of nats-server. With each, a node works, or names the setting.
+import { connect } from '@nats-io/transport-node'
+import tap, { type Test, test } from 'tap'
+import { loadNats } from '../../../src/server/cluster/jetstream/nats.js'
+import { scanRaw } from '../../../src/server/cluster/jetstream/pages.js'
+import { Authority } from '../../support/certificates.js'
+import { askAnew } from '../../support/request.js'
+import { publish, startNode } from '../../support/test-nodes.js'
+import { until } from '../../support/until.js'
+import { manage, type NatsServer, startNats } from './nats.js'
+
+tap.jobs = 2
+
+const startLimited = async (t: Test, limits: string): Promise<NatsServer> => {
+  const [server] = (await startNats(t)) as [NatsServer]
+  await server.end()
+  server.configure('max_mem:', `limits { ${limits} }, max_mem:`)
+  await server.start()
+  return server
+}
+
+test('a page has as many messages as max_request_batch allows', async (t) => {
+  const server = await startLimited(t, 'max_request_batch: 5')
+  const node = await startNode(t, { jetstream: server.url })
+  await until('it is ready', () => node.ready)
+  for (let n = 0; n < 12; n++) await publish(node, 'a', { n })
+
+  const connection = await connect({ servers: server.url })
+  t.teardown(() => connection.close())
+  const access = { nats: await loadNats(), connection, manager: await manage(t, [server]) }
+  const { page } = await scanRaw(access, 'carillon_main', 1, { batch: 1000, max_bytes: 2 ** 20 })
+  t.equal(page.length, 5)
+})
+
+test('a node names a limit on duplicate_window that it exceeds', async (t) => {
+  const server = await startLimited(t, 'duplicate_window: "10s"')
+  const node = await startNode(t, { jetstream: server.url })
+  await until('it is ready', () => node.ready)
+  askAnew(node.http.port, '/main/bus/publish', { channel: 'a', message: {} }).catch(() => {})
+  await t.resolves(until('the node warns', () => /duplicates window/.test(`${node.status().warnings}`)))
+})
+
+test('the log names handshake_first, and the value that it recommends works', async (t) => {
+  const authority = new Authority(t.testdir(), 'ca')
+  const { cert, key } = authority.issue('nats', ['localhost'])
+  const tls = `tls { cert_file: "${cert}", key_file: "${key}", handshake_first: true }`
+  const [server] = (await startNats(t, 1, tls)) as [NatsServer]
+  const node = await startNode(t, { jetstream: `tls://localhost:${server.port}`, jetstreamTlsCa: authority.file })
+  const reports = t.capture(node, 'report')
+  await until('the log names the setting', () => JSON.stringify(reports.args()).includes('handshake_first'))
+
+  await server.end()
+  server.configure('handshake_first: true', 'handshake_first: "auto"')
+  await server.start()
+  await t.resolves(until('it is ready', () => node.ready))
+})
