@@ -15,6 +15,8 @@ export const inflateLimits = {
   maxFrameShare: 1 / 4,
   /** The payload may be twice as long as the inflated message, and this many bytes more. */
   maxPaddingBytes: 1024,
+  /** The most blocks that are marked as final. Each costs another call of zlib. */
+  maxFinalBlocks: 8,
 }
 
 /** Returns the size of the longest payload that is inflated. It has room for a message that does not compress at all. */
@@ -54,15 +56,31 @@ export const encodeStoredBlock = (text: ByteString): ByteString => {
   return String.fromCharCode(0, low, high, low ^ 0xff, high ^ 0xff) + text
 }
 
-/** Inflates blocks. zlib stops as soon as its output exceeds `maxBytes`. */
+/** What zlib returns with the option `info`. `bytesWritten` is the length of the input that it has consumed. */
+type Inflated = { readonly buffer: Buffer; readonly engine: { readonly bytesWritten: number } }
+
+/**
+ * Inflates blocks. zlib stops as soon as its output exceeds `maxBytes`. It also stops after a final block, although more
+ * blocks may follow and refer to the earlier ones (RFC 7692, section 7.2.1).
+ */
 const inflateBlocks = (blocks: Buffer, maxBytes: number): Buffer | 'too_large' | 'invalid' => {
   // The result is a part of one chunk, and keeps all of it in memory. So a short message gets a small chunk.
   const chunkSize = Math.min(constants.Z_MIN_CHUNK + 8 * blocks.length, windowBytes)
+  let output: Buffer = Buffer.alloc(0)
+  let rest = blocks
   try {
-    return inflateRawSync(blocks, { finishFlush, chunkSize, maxOutputLength: maxBytes })
+    for (let finalBlocks = 0; rest.length > 0; finalBlocks++) {
+      if (finalBlocks > inflateLimits.maxFinalBlocks) return 'invalid'
+      const window = output.length > 0 && { dictionary: output.subarray(-windowBytes) }
+      const options = { finishFlush, chunkSize, maxOutputLength: Math.max(1, maxBytes - output.length), info: true }
+      const { buffer, engine } = inflateRawSync(rest, { ...options, ...window }) as unknown as Inflated
+      output = output.length > 0 ? Buffer.concat([output, buffer]) : buffer
+      rest = rest.subarray(engine.bytesWritten)
+    }
   } catch (error) {
     return (error as NodeJS.ErrnoException).code === 'ERR_BUFFER_TOO_LARGE' ? 'too_large' : 'invalid'
   }
+  return output.length > maxBytes ? 'too_large' : output
 }
 
 /** Inflates the payload of a client's message, unless it is invalid or expands to more than `maxBytes`. */

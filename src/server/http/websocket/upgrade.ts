@@ -45,7 +45,9 @@ export const isWebSocketRequest = ({ headers }: HttpRequest): boolean => {
 const checkOrigin = ({ headers, context, connection }: HttpRequest): void => {
   const { origin } = headers
   if (origin === undefined || context.cors.allows(origin)) return
-  if (isSameOrigin(origin, headers, context.trustedProxies.has(connection.address))) return
+  // Some native libraries, such as Starscream, send the socket's own scheme and host. No page has such an origin.
+  const httpOrigin = origin.replace(/^ws(s?):/, 'http$1:')
+  if (isSameOrigin(httpOrigin, headers, context.trustedProxies.has(connection.address))) return
   const advice = 'allow them with --cors-origin, or have the proxy pass on the Host header'
   throw new NodeError('forbidden', `pages of this origin may not connect here: ${advice}`)
 }

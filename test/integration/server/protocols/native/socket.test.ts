@@ -119,6 +119,8 @@ test('the origin of a page is its own however proxies write the host', async (t)
   const trusting = new NodeClient(t, await startNode(t, { allowHost, trustProxy: ['127.0.0.1'] }))
   const same: readonly (readonly [origin: string, host: string])[] = [
     ['https://name.example', 'name.example:443'],
+    ['ws://name.example:7400', 'name.example:7400'],
+    ['wss://name.example', 'name.example'],
     ['http://name.example', 'name.example:80'],
     ['https://name.example', 'name.example:80'],
     ['https://name.example', 'NAME.Example'],
@@ -133,6 +135,7 @@ test('the origin of a page is its own however proxies write the host', async (t)
     ['https://name.example:8443', 'name.example'],
     ['https://name.example', 'name.example:8443'],
     ['https://other.example', 'name.example'],
+    ['wss://other.example', 'name.example'],
     ['https://name.example.evil.example', 'name.example'],
     ['null', 'null'],
     ['file://', 'name.example'],
