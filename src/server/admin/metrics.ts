@@ -298,7 +298,12 @@ export class Metrics {
     for (const kind of ['min', 'max', 'mean', 'p50', 'p90', 'p99']) {
       const gauge = this.#process.getSingleMetric(`nodejs_eventloop_lag_${kind}_seconds`) as Gauge
       const set = gauge.set.bind(gauge) as (seconds: number) => void
-      gauge.set = (_labels: unknown, seconds?: number) => set(Math.max(0, Number(seconds) - lagSampleMs / 1000))
+      gauge.set = (_labels: unknown, value?: number) => {
+        const seconds = Number(value)
+        // Without samples, the minimum is 2^63 nanoseconds, and the mean is NaN.
+        const isMeasured = seconds <= process.uptime()
+        set(isMeasured ? Math.max(0, seconds - lagSampleMs / 1000) : 0)
+      }
     }
 
     // Prometheus reserves the suffix `_total` for counters. These gauges are only sums of the gauges without the

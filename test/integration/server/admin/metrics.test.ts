@@ -16,3 +16,8 @@ test('GET /metrics returns the counters of the port and the node in the format o
   t.equal(numberAt(reply.body, 'carillon_messages_published_total'), 7)
   t.equal((await server.ask('POST', '/metrics')).status, 405)
 })
+
+test('the first scrape reports no lag of the event loop, because none was measured yet', async (t) => {
+  const { body } = await (await TestServer.set(t)).ask('GET', '/metrics')
+  for (const kind of ['min', 'mean']) t.equal(numberAt(body, `nodejs_eventloop_lag_${kind}_seconds`), 0, kind)
+})
