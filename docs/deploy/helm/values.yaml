@@ -100,7 +100,8 @@ service:
 ingress:
   enabled: false
   className: ""
-  # controller defaults to className. If it is empty or contains "nginx", the Ingress gets the annotations of ingress-nginx.
+  # controller defaults to className. If it is empty or contains "nginx", the Ingress gets the annotations of ingress-nginx
+  # and of F5's NGINX Ingress Controller.
   # If it contains "traefik", the chart adds a ServersTransport, which needs Traefik 3.4 or later with its CRDs.
   controller: ""
   host: ""

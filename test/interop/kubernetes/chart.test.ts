@@ -323,7 +323,27 @@ test('only Traefik gets a ServersTransport, which the Service names', (t) => {
   t.end()
 })
 
-test('only ingress-nginx gets the annotations of nginx', (t) => {
+test('behind an HTTPRoute, the status reaches members that are not ready', (t) => {
+  const objects = render(guideValues, 'shop')
+  const { matches, backendRefs } = objects['HTTPRoute/shop-carillon'].spec.rules[1]
+  t.has(matches, [{ path: { value: '/cluster' } }, { path: { value: '/cluster/nodes' } }])
+  const [{ name, port }] = backendRefs
+  t.has(objects[`Service/${name}`].spec, { publishNotReadyAddresses: true, ports: [{ port, targetPort: 'client' }] })
+  t.has(objects[`BackendTLSPolicy/${name}`].spec, { targetRefs: [{ name }], validation: { hostname: 'shop-carillon' } })
+  t.end()
+})
+
+test("the class nginx also gets the annotations of F5's controller", (t) => {
+  t.has(render(guideValues, 'shop')['Ingress/shop-carillon'].metadata.annotations, {
+    'nginx.org/websocket-services': 'shop-carillon',
+    'nginx.org/ssl-services': 'shop-carillon',
+    'nginx.org/proxy-buffering': 'false',
+    'nginx.org/proxy-read-timeout': '330s',
+  })
+  t.end()
+})
+
+test('only the controllers of nginx get the annotations of nginx', (t) => {
   const alb = findValues('className: alb')
   const annotationsOf = (ingress: object) =>
     render({ ...alb, ingress: { ...alb.ingress, ...ingress } })['Ingress/carillon'].metadata.annotations

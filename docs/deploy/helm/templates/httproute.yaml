@@ -23,4 +23,24 @@ spec:
         - { group: "", kind: Service, name: {{ include "carillon.fullname" . }}, port: {{ .Values.service.port }}, weight: 1 }
       # A streaming connection stays open for days.
       timeouts: { request: 0s }
+    # When no pod is ready, as after a lost quorum, any member tells the doctor and the status page why.
+    - matches:
+        - path: { type: Exact, value: /cluster }
+        - path: { type: Exact, value: /cluster/nodes }
+      backendRefs:
+        - { group: "", kind: Service, name: {{ include "carillon.fullname" . }}-status, port: 7400, weight: 1 }
+---
+# Routes to all members, including unready ones. It is not headless, because some Gateways need a cluster IP.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ include "carillon.fullname" . }}-status
+  labels:
+    {{- include "carillon.labels" . | nindent 4 }}
+spec:
+  publishNotReadyAddresses: true
+  selector:
+    {{- include "carillon.memberLabels" . | nindent 4 }}
+  ports:
+    - { name: status, port: 7400, targetPort: client, appProtocol: {{ include "carillon.scheme" . }} }
 {{- end }}

@@ -9,6 +9,16 @@ nginx.ingress.kubernetes.io/proxy-request-buffering: "off"
 nginx.ingress.kubernetes.io/proxy-body-size: "0"
 {{/* When no pod is ready, as after a lost quorum, any member tells the doctor and the status page why. */ -}}
 nginx.ingress.kubernetes.io/default-backend: {{ include "carillon.fullname" . }}-peers
+{{/* F5's controller has the class "nginx" too. Each controller ignores the annotations of the other. */ -}}
+nginx.org/websocket-services: {{ include "carillon.fullname" . }}
+{{- if .Values.tls.enabled }}
+nginx.org/ssl-services: {{ include "carillon.fullname" . }}
+{{- end }}
+nginx.org/proxy-connect-timeout: 1s
+nginx.org/proxy-read-timeout: 330s
+nginx.org/proxy-send-timeout: 330s
+nginx.org/proxy-buffering: "false"
+nginx.org/client-max-body-size: "0"
 {{- end }}
 {{- if .Values.ingress.enabled }}
 {{- $host := required "set ingress.host, such as push.example.org" .Values.ingress.host }}
