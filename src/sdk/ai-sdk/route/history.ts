@@ -50,7 +50,7 @@ export const beginTurn = (
   if (findRunningTurn(saved)) throw createRefusal('stale', 'Another response is running. Wait for it, or stop it.')
 
   if (change.type === 'continue') {
-    const message = withTurn(completeCalls(saved.at(-1), change.results, browserTools), turn)
+    const message = withTurn(completeCalls(saved.at(-1), change.results, browserTools, isDeferred), turn)
     return { turn, message, messages: [...saved.slice(0, -1), message] }
   }
 
@@ -105,11 +105,18 @@ const findReplaced = (saved: readonly UIMessage[], answer: UIMessage | undefined
   return replaced
 }
 
-/** Returns the assistant's message with the results of its open tool calls. Calls without a result are closed. */
+/** True for a call of a provider's own tool whose result the provider sends when the same answer continues. */
+const isDeferred = (call: ToolPart): boolean => call.providerExecuted === true && call.state === 'input-available'
+
+/**
+ * Returns the assistant's message with the results of its open tool calls. Calls without a result are closed, except
+ * for those that `mayStayOpen` spares.
+ */
 const completeCalls = (
   message: UIMessage | undefined,
   results: readonly ToolResult[],
   browserTools: readonly string[],
+  mayStayOpen = (_call: ToolPart): boolean => false,
 ): UIMessage => {
   const canContinue = message?.role === 'assistant' && getTurn(message) === undefined
   if (!canContinue) throw createStaleRefusal()
@@ -119,7 +126,7 @@ const completeCalls = (
     if (!isToolPart(part)) return part
     const result = unused.get(part.toolCallId)
     const completed = result && applyResult(part, result, browserTools)
-    if (!completed) return closeCall(part)
+    if (!completed) return mayStayOpen(part) ? part : closeCall(part)
     unused.delete(part.toolCallId)
     return completed
   })

@@ -29,6 +29,26 @@ test('a page can supply the results only of browser tools', async (t) => {
   await settled()
 })
 
+test("a provider's deferred tool stays open while the answer continues, and gets its real result", async (t) => {
+  const prompts: unknown[] = []
+  const { post, rows, settled } = await startApp(t, {
+    browserTools: ['locate'],
+    respond({ messages }) {
+      prompts.push(messages.at(-1)?.parts)
+      if (prompts.length === 1) return streamOf([{ ...call('search'), providerExecuted: true }, call('locate')])
+      return streamOf([
+        { type: 'tool-output-available', toolCallId: 'search', output: 'found', providerExecuted: true },
+      ])
+    },
+  })
+  await post(ask(question('q')))
+  await settled()
+  await post({ type: 'continue', results: [{ toolCallId: 'locate', output: 'Ghent' }] })
+  await settled()
+  t.match(prompts[1], [{ state: 'input-available' }, { output: 'Ghent' }])
+  t.match(rows.get('c')?.messages[1]?.parts, [{ output: 'found' }, { output: 'Ghent' }])
+})
+
 test("a page can set neither a provider's file nor its options, and cannot remove the system prompt", async (t) => {
   const { post, rows, settled } = await startApp(t, { fileSchemes: ['s3'] })
   rows.set('c', { owner: 'ann', version: 1, messages: [{ ...question('s'), role: 'system' }] })

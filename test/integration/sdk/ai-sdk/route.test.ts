@@ -151,7 +151,11 @@ test('a page sends only its decision, which is used once, and the input comes fr
   const approve = { type: 'continue', results: [{ toolCallId: 'a', approved: true, input: 1_000_000 }] }
   t.equal((await post(approve)).status, 200)
   await settled()
-  t.match(prompts[1], [{ input: 5, state: 'approval-responded' }, { state: 'output-error' }, { state: 'output-error' }])
+  t.match(prompts[1], [
+    { input: 5, state: 'approval-responded' },
+    { state: 'output-error' },
+    { state: 'input-available' },
+  ])
   t.equal((await post(approve)).status, 409, 'also if the backend has reported no result for the call')
 })
 
