@@ -141,7 +141,8 @@ class Route {
     const { options } = this
     const bus = typeof options.bus === 'function' ? await options.bus(context) : options.bus
     const notices = new Notices(bus, chatChannel(context.user, context.chatId))
-    return { context, bus, notices, share, store: new ChatStore(options, context) }
+    const onLateSave = (): void => void notices.publish({ type: 'changed' }).catch(() => {})
+    return { context, bus, notices, share, store: new ChatStore(options, context, onLateSave) }
   }
 
   /** Loads the chat within its user's quota. Until its size is known, it counts as the largest chat. */

@@ -20,6 +20,8 @@ export class ChatStore {
   constructor(
     private readonly options: Pick<ChatRouteOptions, 'load' | 'save'>,
     private readonly context: ChatContext,
+    /** Called when a save ends after its timeout. It may have changed the chat, and its caller has told nobody. */
+    private readonly onLateSave: () => void,
   ) {}
 
   /** Throws `Refusal` if the application refuses the chat to this user. */
@@ -39,16 +41,23 @@ export class ChatStore {
   /** Replaces the messages of `loaded`. Returns false if the chat has changed since it was loaded. */
   async save(loaded: LoadedChat, messages: UIMessage[]): Promise<boolean> {
     const saving = this.options.save({ ...this.context, messages, version: loaded.version ?? undefined })
-    const isSaved = await withTimeout('save', saving)
+    const isSaved = await withTimeout('save', saving, this.onLateSave)
     if (typeof isSaved !== 'boolean') throw new TypeError('save must return true if it has saved, and false otherwise')
     return isSaved
   }
 }
 
-const withTimeout = async <Result>(name: string, query: Result | PromiseLike<Result>): Promise<Result> => {
+const withTimeout = async <Result>(
+  name: string,
+  query: Result | PromiseLike<Result>,
+  onLateEnd = (): void => {},
+): Promise<Result> => {
   let timer: ReturnType<typeof setTimeout> | undefined
   const timeout = new Promise<never>((_resolve, reject) => {
-    timer = setTimeout(() => reject(new Error(`${name} has taken more than ${queryTimeoutMs} ms`)), queryTimeoutMs)
+    timer = setTimeout(() => {
+      reject(new Error(`${name} has taken more than ${queryTimeoutMs} ms`))
+      Promise.resolve(query).then(onLateEnd, onLateEnd)
+    }, queryTimeoutMs)
   })
   try {
     return await Promise.race([query, timeout])

@@ -3,7 +3,9 @@ import type { UIMessage, UIMessageChunk } from 'ai'
 import { test } from 'tap'
 import { turnStatusOf } from '../../../../src/sdk/ai-sdk/index.js'
 import { withTurn } from '../../../../src/sdk/ai-sdk/messages.js'
+import { chatChannel } from '../../../../src/sdk/ai-sdk/protocol.js'
 import { maxRevisionCharacters } from '../../../../src/sdk/ai-sdk/revisions.js'
+import { queryTimeoutMs } from '../../../../src/sdk/ai-sdk/route/store.js'
 import { until } from '../../../support/until.js'
 import { answer, question, startApp, streamOf, textChunks, textsOf } from './app.js'
 
@@ -150,4 +152,22 @@ test('values that replace each other do not add up, however they change', async 
     t.ok(received.at(-1) === last, 'the tab gets the last value')
     t.equal(received.length === values.length, getValue === grow, 'and all others if they differ little')
   }
+})
+
+test('the tabs are told about a save that takes effect after its timeout', async (t) => {
+  const { setTimeout: original } = globalThis
+  const hurried = (ring: () => void, ms: number, ...rest: []) => original(ring, ms === queryTimeoutMs ? 1 : ms, ...rest)
+  t.intercept(globalThis, 'setTimeout', { value: hurried as never })
+  const saving = Promise.withResolvers<boolean>()
+  const { bus, post } = await startApp(t, { save: () => saving.promise })
+  const hasNotice = async (type: string): Promise<boolean> => {
+    const { messages } = await bus.history(chatChannel('ann', 'c'), { from: 'last:100' })
+    return messages.some(({ message }) => message['type'] === type)
+  }
+
+  await t.rejects(post(ask(question('q'))), /save has taken more than/)
+  await until('the turn is given up', () => hasNotice('not_saved'))
+  t.notOk(await hasNotice('changed'))
+  saving.resolve(true)
+  await t.resolves(until('the tabs are told', () => hasNotice('changed')))
 })
