@@ -120,14 +120,16 @@ test('two users get everything once, while tokens expire and a node is stopped a
   }
   await talkUntilTwoRefreshes()
   const address = await ann.shows('output.live', /:\d+$/)
-  const status = await View.open(browser, `http://${address}`)
+  const firstPort = Number(new URL(url).port) + 1
+  const index = Number(address.split(':')[1]) - firstPort
+  const status = await View.open(browser, `http://${host}:${firstPort + ((index + 1) % 3)}`)
   await status.page.getByLabel('API key').fill(printedKey)
   await status.page.keyboard.press('Enter')
   // The link moves down when the status appears. A click could begin on the link and end on a chart.
   await status.page.getByRole('link', { name: 'Live demo' }).press('Enter')
-  const stop = status.page.getByRole('region', { name: 'Ann', exact: true }).getByRole('button', { name: 'Stop' })
-  await stop.click()
-  await status.shows('.person h3 + p', /^Reconnected/)
+  await status.page.getByRole('button', { name: `Stop node-${index + 1}` }).click()
+  await ann.shows('output.live', new RegExp(`^(?!${address})`))
+  t.pass("the app's header shows another node")
   status.close()
   await talkUntilTwoRefreshes()
 
