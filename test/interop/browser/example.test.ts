@@ -4,6 +4,7 @@ import type { Locator } from 'playwright-core'
 import { type Test, test } from 'tap'
 import { demoResponse } from '../../../src/tools/cli/demo-backend.js'
 import { ClusterCommand } from '../../support/node-processes.js'
+import { publish, startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { launch, typeUntilShown, View } from './view.js'
 
@@ -100,4 +101,37 @@ test("the example page's response survives a reload and a stopped node, and only
   await page.getByRole('region', { name: 'Ben', exact: true }).locator('.stop').click()
   await page.locator('#nodes li', { hasText: /down|suspect/ }).waitFor()
   t.equal(await page.locator('.stop:enabled').count(), 0)
+})
+
+test('the example page invents no gap, lets the user read on, and keeps a message during an outage', async (t) => {
+  const node = await startNode(t, { retentionCount: 40 })
+  for (let n = 0; n < 50; n++) await publish(node, 'demo', { name: 'Cy', text: `old ${n}` })
+  const view = await View.open(await launch(t), `${node.url}/example`)
+  const ann = view.page.getByRole('region', { name: 'Ann', exact: true })
+  await ann.getByText('old 49').waitFor()
+  t.equal(await ann.getByText('Gap').count(), 0)
+
+  await view.page.evaluate("document.querySelector('.messages').scrollTo(0, 0)")
+  await publish(node, 'demo', { name: 'Cy', text: 'newest' })
+  await ann.getByText('newest').waitFor()
+  t.equal(await view.page.evaluate("document.querySelector('.messages').scrollTop"), 0)
+
+  await node.close()
+  await ann.getByLabel('Message from Ann').fill('keep me')
+  await ann.getByLabel('Message from Ann').press('Enter')
+  await view.shows('.unsent', /keep me/)
+  await view.shows('#nodes li:not(.good)', /not reachable/)
+})
+
+test('the example page says that a response has expired, and why a node cannot be stopped', async (t) => {
+  const cluster = await ClusterCommand.start(t, 3)
+  const view = await View.open(await launch(t), `${cluster.urls[0]}/example#response-gone`)
+  const { page } = view
+  await view.shows('#response-state', /has expired/)
+  await page.press('#ask', 'Enter')
+  await view.shows('#response', /^Nothing is lost/)
+  await page.locator('.person .stop').first().click({ trial: true })
+  await page.locator('.person .stop').first().press('Enter')
+  await view.shows('.person .obstacle', /One node at a time/)
+  t.strictSame([view.errors, await view.flaws()], [[], []])
 })

@@ -17,6 +17,7 @@ const glyphs: { readonly [S in NodePhase]: string } = {
   partitioned: 'M-2-5V5M2-5V5',
   down: 'M-3.8-3.800L3.8 3.800M3.8-3.800L-3.8 3.8',
   left: 'M-4.5 0H4.5',
+  unknown: 'M-4.5 0H-4.4M0 0H0.1M4.4 0H4.5',
 }
 
 /** Draws one node as a disc with the symbol of its state. Its name and a note are added unless the disc is small. */

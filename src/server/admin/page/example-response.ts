@@ -9,6 +9,8 @@ import { readStoredToken } from './token.js'
 
 const fragmentPrefix = '#response-'
 
+const toChannel = (id: string): string => `response:demo:${id}`
+
 export class ResponseDemo {
   readonly #text = elementById('response')
   readonly #state = elementById('response-state')
@@ -32,6 +34,7 @@ export class ResponseDemo {
     this.#client.onStatus((status) => this.#showStatus(status))
     this.#stop = stopButtons.create((problem) => setMessage(this.#state, problem, 'bad'))
     elementById('response-buttons').append(this.#stop.root)
+    elementById('response-buttons').parentElement?.after(this.#stop.obstacle)
 
     this.#requestButton.disabled = false
     this.#requestButton.addEventListener('click', () => void this.#request())
@@ -39,11 +42,19 @@ export class ResponseDemo {
   }
 
   /** Shows the response that the page was reading before it was reloaded, if there is one. */
-  resume(): void {
+  async resume(): Promise<void> {
     if (!location.hash.startsWith(fragmentPrefix)) return
-    this.#survived = new Set(['a reload'])
-    void this.#read(location.hash.slice(fragmentPrefix.length))
+    const id = location.hash.slice(fragmentPrefix.length)
     elementById('assistant').scrollIntoView({ block: 'center' })
+    this.#requestButton.disabled = true
+    const retained = await this.#client.history(toChannel(id), { from: 'last' }).catch(() => undefined)
+    if (retained?.messages.length === 0) {
+      this.#showReading(false)
+      setMessage(this.#state, 'That response has expired. Ask again.', 'warn')
+      return
+    }
+    this.#survived = new Set(['a reload'])
+    await this.#read(id)
   }
 
   async #request(): Promise<void> {
@@ -56,7 +67,6 @@ export class ResponseDemo {
       this.#requestButton.disabled = false
       return
     }
-    history.replaceState(null, '', `${fragmentPrefix}${id}`)
     this.#survived = new Set()
     await this.#read(id)
   }
@@ -68,8 +78,12 @@ export class ResponseDemo {
     setText(text, '')
     this.#showReading(true)
     try {
-      const write = (chunk: string): void => text.append(chunk)
-      await readStream<string>(this.#client, `response:demo:${id}`).pipeTo(new WritableStream({ write }))
+      const write = (chunk: string): void => {
+        // The URL names only a response that has begun, so a reload cannot take a new one for an expired one.
+        if (!text.hasChildNodes()) history.replaceState(null, '', `${fragmentPrefix}${id}`)
+        text.append(chunk)
+      }
+      await readStream<string>(this.#client, toChannel(id)).pipeTo(new WritableStream({ write }))
       const survived = this.#survived.size > 0 ? `, after ${[...this.#survived].join(' and ')}` : ''
       setMessage(this.#state, `Complete${survived}. No word is missing or repeated.`, 'good')
     } catch (error) {
@@ -83,12 +97,13 @@ export class ResponseDemo {
     this.#text.classList.toggle('growing', isReading)
     this.#requestButton.disabled = isReading
     this.#reload.disabled = !isReading
-    if (!isReading) this.#stop.root.hidden = true
+    if (!isReading) this.#stop.setTarget(undefined)
   }
 
   /** Says from which node the page reads, and aims the stop button at that node. */
   #showStatus(status: ConnectionStatus): void {
-    if (status.type !== 'connected' && status.type !== 'waiting') return
+    const isReading = this.#text.classList.contains('growing')
+    if (!isReading || (status.type !== 'connected' && status.type !== 'waiting')) return
     const name = this.poller.nameOf(status.server)
     if (status.type === 'waiting') {
       setMessage(this.#state, `${name} is not responding. Trying another node…`, 'warn')

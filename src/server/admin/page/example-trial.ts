@@ -20,8 +20,10 @@ const noticeMs = 3000
 
 export interface StopButton {
   readonly root: HTMLButtonElement
-  /** Shows the button, and makes it stop this node. */
-  setTarget(node: string): void
+  /** Says why the button is disabled. It is empty otherwise. */
+  readonly obstacle: HTMLElement
+  /** Shows the button, and makes it stop this node. Hides it for undefined. */
+  setTarget(node: string | undefined): void
 }
 
 /**
@@ -29,7 +31,7 @@ export interface StopButton {
  * never stop the node that serves the page, because a reload would then fail.
  */
 export class StopButtons {
-  readonly #buttons: HTMLButtonElement[] = []
+  readonly #buttons: StopButton[] = []
   #clickedMs = Number.NEGATIVE_INFINITY
   #isWaiting = false
   #homeNode: string | undefined
@@ -43,15 +45,16 @@ export class StopButtons {
       this.#show()
       sendTrialRequest('stop', { node: root.value }).catch((error) => report(error.message))
     })
-    this.#buttons.push(root)
 
-    const setTarget = (node: string): void => {
-      root.value = node
-      root.hidden = !isTrial
-      setText(root, `Stop ${node}`)
+    const setTarget = (node: string | undefined): void => {
+      root.value = node ?? ''
+      root.hidden = !isTrial || node === undefined
+      setText(root, `Stop ${root.value}`)
       this.#show()
     }
-    return { root, setTarget }
+    const button = { root, obstacle: el('p', { class: 'obstacle hint' }), setTarget }
+    this.#buttons.push(button)
+    return button
   }
 
   /** `homeNode` is the name of the node that serves the page. */
@@ -63,9 +66,10 @@ export class StopButtons {
   }
 
   #show(): void {
-    for (const button of this.#buttons) {
-      button.title = this.#findObstacle(button.value)
-      button.disabled = button.title !== ''
+    for (const { root, obstacle } of this.#buttons) {
+      const text = root.hidden ? '' : this.#findObstacle(root.value)
+      setText(obstacle, text)
+      root.disabled = text !== ''
     }
   }
 

@@ -18,6 +18,10 @@ const channel = query.get('channel') ?? 'demo'
 const token = readStoredToken()
 
 const maxLines = 200
+/** A message that is not stored within this time is shown as a draft. */
+const showDraftMs = 500
+/** The chat follows new messages while it is scrolled to within this many pixels of its end. */
+const endPixels = 8
 
 /**
  * How long a person is shown as typing after one signal. While the person types, the signal is repeated after half of
@@ -123,23 +127,32 @@ class Person {
     this.#client = connect({ servers: [server], tenant, ...(token && { token }) })
     this.#presenceLine = new PresenceLine(this.#client, name)
     text.addEventListener('input', () => this.#presenceLine.signal())
-    const parts = [head, this.#messages, this.#presenceLine.root, form]
+    const parts = [head, this.#stop.obstacle, this.#messages, this.#presenceLine.root, form]
     this.root = el('section', { class: 'card person', 'aria-label': name }, ...parts)
 
     const onStatus = (status: SubscriptionStatus): void => this.#showStatus(status)
-    const { done } = this.#client.subscribe(channel, (event) => this.#receive(event), { from: 'earliest', onStatus })
+    const { done } = this.#client.subscribe(channel, (event) => this.#receive(event), {
+      from: `last:${maxLines}`,
+      onStatus,
+    })
     done.catch((error) => setMessage(this.#state, `Refused: ${error.message}`, 'bad'))
   }
 
   /** Publishes a chat message. The client retries at other nodes until one of them acknowledges the message. */
   async say(text: string): Promise<void> {
+    // The text stays on the screen until it is stored, so that an outage does not take it away from the user.
+    const draft = el('li', { class: 'own unsent' }, el('small', {}, 'Sending…'), text)
+    const timer = setTimeout(() => this.#add(draft), showDraftMs)
     try {
       const { id } = await this.#client.publish(channel, { name: this.#name, text })
+      draft.remove()
       this.sent.push(id)
       showTally()
     } catch (error) {
-      this.#addNotice(`Not sent: ${error instanceof Error ? error.message : error}`)
+      draft.firstElementChild?.replaceChildren(`Not confirmed: ${error instanceof Error ? error.message : error}`)
+      if (!draft.isConnected) this.#add(draft)
     }
+    clearTimeout(timer)
   }
 
   /** Adds a received message, or a note about a gap, to this person's chat. */
@@ -186,11 +199,13 @@ class Person {
     this.#add(el('li', { class: 'note' }, text))
   }
 
-  /** Appends a line to the chat, drops the oldest lines beyond `maxLines`, and scrolls to the end. */
+  /** Appends a line to the chat, drops the oldest lines beyond `maxLines`, and scrolls on if it was at its end. */
   #add(item: HTMLElement): void {
+    const { scrollHeight, scrollTop, clientHeight } = this.#messages
+    const wasAtEnd = scrollHeight - scrollTop - clientHeight <= endPixels
     this.#messages.append(item)
     while (this.#messages.children.length > maxLines) this.#messages.firstElementChild?.remove()
-    this.#messages.scrollTop = this.#messages.scrollHeight
+    if (wasAtEnd) this.#messages.scrollTop = this.#messages.scrollHeight
   }
 }
 
@@ -239,7 +254,7 @@ const addPeople = (): void => {
 
   invite('Ann', isTrial && third ? third.url : home)
   invite('Ben', second?.url ?? home)
-  if (isTrial) new ResponseDemo(second?.url ?? home, poller, stopButtons).resume()
+  if (isTrial) void new ResponseDemo(second?.url ?? home, poller, stopButtons).resume()
   elementById('apart').hidden = !second
   elementById('together').hidden = Boolean(second)
 }

@@ -59,7 +59,8 @@ export type Tone = 'good' | 'warn' | 'bad' | ''
  * The state that the status page shows for a node. It combines what the node reports about itself with what is reported
  * about it by the node that supplies the page's cluster overview.
  */
-export type NodePhase = 'ready' | 'changing' | 'joining' | 'draining' | 'suspect' | 'partitioned' | 'down' | 'left'
+export type NodePhase =
+  'ready' | 'changing' | 'joining' | 'draining' | 'suspect' | 'partitioned' | 'down' | 'left' | 'unknown'
 
 /** Returns the phase to show for a node, from how another node sees it and from the state that it reports itself. */
 export const describePhase = (
@@ -84,6 +85,7 @@ export const phases: { readonly [S in NodePhase]: { readonly is: string; readonl
   partitioned: { is: 'partitioned', tone: 'bad' },
   down: { is: 'down', tone: 'bad' },
   left: { is: 'left', tone: '' },
+  unknown: { is: 'not reachable', tone: 'warn' },
 }
 
 /** Describes the state of JetStream in one sentence. Returns '' for a mesh cluster, which does not use JetStream. */

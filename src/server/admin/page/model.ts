@@ -130,7 +130,7 @@ export const createModel = (poller: Poller): Model => {
       name,
       label: labels[i] ?? name,
       url,
-      phase: describePhase(node, own?.state),
+      phase: poller.isDisconnected ? 'unknown' : describePhase(node, own?.state),
       isObserver: i >= members.length,
       isHidden: !own && (poller.isProxied || isSilent),
       subscribers: hasEnded(node) ? undefined : subscribers,
