@@ -156,3 +156,47 @@ test('the page shows warnings, workers, broken links and the loss of all nodes',
   await view.shows('.lost #sentence.bad', /^No node is reachable/)
   t.equal(await page.title(), 'Carillon')
 })
+
+test('the page dates no replayed message, and calls no unreachable node ready', async (t) => {
+  const { node, view, page } = await open(t)
+  await publish(node, 'a', { age: 'old' })
+  await view.follow('a')
+  await view.shows('#tail li', /old/)
+  await publish(node, 'a', { age: 'new' })
+  await view.shows('#tail li', /new/)
+  t.match(await page.locator('#tail time').allTextContents(), [/^\d\d:\d\d:\d\d$/, /^earlier$/])
+  await node.close()
+  await view.shows('#node-rows [data-title=State]', /^not reachable$/)
+})
+
+test('the search finds anonymous clients, ignores spaces, and sets the refusals of strangers apart', async (t) => {
+  const { node, view, page } = await open(t)
+  await view.follow('a')
+  await view.shows('#follow-news', /^Connected/)
+  await page.press('#user', 'Enter')
+  await view.shows('#user-news', /^1 client connected/)
+
+  await publish(node, '', {}, 400)
+  await page.fill('#user', 'ann ')
+  const [request] = await Promise.all([page.waitForRequest('**/clients?*'), page.press('#user', 'Enter')])
+  t.equal(new URL(request.url()).searchParams.get('user'), 'ann')
+  await view.shows('#user-news', /^0 clients/)
+  t.match(await page.locator('#user-tables caption').allTextContents(), [/unidentified clients/])
+})
+
+test('a shortened token is refused in its form', async (t) => {
+  const { view, page } = await open(t)
+  await page.click('#token-button')
+  await page.fill('#token', 'eyJ…abc')
+  await page.press('#token', 'Enter')
+  await view.shows('#token-news', /only ASCII/)
+  t.equal(await page.getAttribute('#token-button', 'aria-label'), 'Token: not set')
+})
+
+test('the page fits a window of 320 pixels', async (t) => {
+  const { node, view, page } = await open(t)
+  await publish(node, 'a', {})
+  await view.shows('#channel-rows th', /^a$/)
+  await page.setViewportSize({ width: 320, height: 800 })
+  t.equal(await view.overhang(), 0)
+})

@@ -39,14 +39,20 @@ const formatBytes = (message: Uint8Array): string => {
   return `binary, ${bytes(message.length)}: ${hex}${shown.length < message.length ? ' …' : ''}`
 }
 
+/** An event with the time of its arrival, which is undefined for a replayed one. Messages have no time of their own. */
+interface Line {
+  readonly event: BusEvent
+  readonly arrived: Date | undefined
+}
+
 /** Draws one message or gap of the live list. `withChannel` adds the channel's name, which a pattern needs. */
-const renderLine = (event: BusEvent, withChannel: boolean): HTMLElement => {
+const renderLine = ({ event, arrived }: Line, withChannel: boolean): HTMLElement => {
   if (event.type === 'gap') return el('li', { class: 'warn' }, `Gap: messages were missed (${event.reason}).`)
   const names = withChannel ? `${(event.channels ?? [event.channel]).join(', ')}  ` : ''
   const { message } = event
   const content = message instanceof Uint8Array ? formatBytes(message) : formatContent(event.text ?? '', event.id)
   const text = escapeInvisible(truncate(`${names}${content}`))
-  const time = el('time', {}, new Date().toLocaleTimeString('en-GB'))
+  const time = el('time', {}, arrived?.toLocaleTimeString('en-GB') ?? 'earlier')
   return el('li', {}, time, el('bdi', { dir: 'ltr' }, text))
 }
 
@@ -58,7 +64,8 @@ export class Tail {
   readonly #list = elementById('tail')
   readonly #notice = elementById('follow-news')
   #client: Client | undefined
-  #waiting: BusEvent[] = []
+  #waiting: Line[] = []
+  #isLive = false
 
   constructor(
     private readonly poller: Poller,
@@ -89,6 +96,9 @@ export class Tail {
       this.#client.subscribe(isPattern ? { patterns: name } : name, (event) => this.#add(event, isPattern), {
         from: isPattern ? 'last' : 'last:20',
         text: true,
+        onCaughtUp: () => {
+          this.#isLive = true
+        },
         onError: (error) => this.#fail(error),
         onStatus: (status) => this.#showStatus(status),
       })
@@ -102,6 +112,7 @@ export class Tail {
     void this.#client?.close()
     this.#client = undefined
     this.#waiting = []
+    this.#isLive = false
     this.#list.replaceChildren()
     this.#list.hidden = true
     this.#stop.hidden = true
@@ -111,13 +122,13 @@ export class Tail {
   /** Queues an event for the next redraw, which happens at most every `showMs`. */
   #add(event: BusEvent, withChannel: boolean): void {
     if (this.#waiting.length === 0) setTimeout(() => this.#show(withChannel), showMs)
-    this.#waiting.push(event)
+    this.#waiting.push({ event, arrived: this.#isLive ? new Date() : undefined })
     if (this.#waiting.length > maxLines) this.#waiting.shift()
   }
 
   /** Puts the queued events at the top of the list, and drops the oldest lines beyond `maxLines`. */
   #show(withChannel: boolean): void {
-    const lines = this.#waiting.splice(0).map((event) => renderLine(event, withChannel))
+    const lines = this.#waiting.splice(0).map((line) => renderLine(line, withChannel))
     this.#list.prepend(...lines.reverse())
     while (this.#list.children.length > maxLines) this.#list.lastElementChild?.remove()
   }

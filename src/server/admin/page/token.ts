@@ -33,7 +33,11 @@ export class TokenBox {
     this.#button.addEventListener('click', () => this.#open(this.#form.hidden !== false))
     this.#form.addEventListener('submit', (event) => {
       event.preventDefault()
-      this.#submit(this.#field.value.trim(), changed)
+      const token = this.#field.value.trim()
+      // The browser would refuse to send such a header, which looks like a network failure.
+      if (/[^!-~]/.test(token))
+        setText(elementById('token-news'), 'A token has only ASCII characters, and no spaces. Copy all of it again.')
+      else this.#submit(token, changed)
     })
     elementById('forget').addEventListener('click', () => this.#submit('', changed))
     this.#updateButtons()

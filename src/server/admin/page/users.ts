@@ -14,12 +14,23 @@ export const enableUserSearch = (poller: Poller): void => {
     const request = requests
     setMessage(notice, 'Searching…')
     tables.replaceChildren()
-    const list = await poller.inspect<ClientList>('/clients', { user: elementById<HTMLInputElement>('user').value })
+    // Without a user, all clients are listed. That is the only way to find anonymous ones.
+    const user = elementById<HTMLInputElement>('user').value.trim()
+    const list = await poller.inspect<ClientList>('/clients', user === '' ? {} : { user })
     if (request !== requests) return
     if (typeof list === 'string') return setMessage(notice, list, 'bad')
 
     const summary = `${describeTotal(list)} ${describeMissing(list)}`.trim()
     setMessage(notice, summary, list.missing.length > 0 ? 'bad' : '')
-    tables.append(drawTable('Connections', clientTable(list)), drawTable('Recent events', eventTable(list)))
+    const own = list.events.filter((each) => each.user !== undefined)
+    const unidentified = list.events.filter((each) => each.user === undefined)
+    tables.append(
+      drawTable('Connections', clientTable(list)),
+      drawTable('Recent events', eventTable({ ...list, events: own })),
+      drawTable(
+        'Refusals of unidentified clients, which may be anybody',
+        eventTable({ ...list, events: unidentified }),
+      ),
+    )
   })
 }
