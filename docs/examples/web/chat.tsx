@@ -29,10 +29,13 @@ export function Chat({ user, members }: { user: User; members: Room['members'] }
   )
 }
 
+/** A draft is sent again with the same idempotency key, so that it cannot appear twice. */
+type Draft = { text: string; key: string }
+
 function Composer({ author }: { author: string }) {
   const [text, setText] = useState('')
-  const [hasFailed, setFailed] = useState(false)
-  const unconfirmed = useRef<{ text: string; key: string }>(undefined)
+  const [unconfirmed, setUnconfirmed] = useState<Draft[]>([])
+  const input = useRef<HTMLInputElement>(null)
   const signal = useThrottledPublish('typing', { intervalMs: 1000, ttlMs: typingMs })
 
   function edit(value: string) {
@@ -40,23 +43,25 @@ function Composer({ author }: { author: string }) {
     signal({ isTyping: value !== '' })
   }
 
-  async function send(event: SubmitEvent) {
+  function submit(event: SubmitEvent) {
     event.preventDefault()
     edit('')
-    // Resend an unconfirmed message with the same idempotency key, so that it cannot appear twice.
-    const draft = unconfirmed.current?.text === text ? unconfirmed.current : { text, key: crypto.randomUUID() }
+    send({ text, key: crypto.randomUUID() })
+  }
+
+  async function send(draft: Draft) {
+    input.current?.focus()
     const body = JSON.stringify({ ...draft, author })
     const request = { method: 'POST', headers: { 'Content-Type': 'application/json' }, body }
     const response = await fetch('/api/chat', request).catch(() => undefined)
     if (response?.status === 401) return location.reload()
-    unconfirmed.current = response?.ok ? undefined : draft
-    setFailed(!response?.ok)
-    if (!response?.ok) setText((newer) => newer || text)
+    setUnconfirmed((drafts) => drafts.filter((other) => other !== draft).concat(response?.ok ? [] : draft))
   }
 
   return (
-    <form onSubmit={send}>
+    <form onSubmit={submit}>
       <input
+        ref={input}
         aria-label="Message"
         placeholder="Message, or @name"
         maxLength={500}
@@ -66,7 +71,14 @@ function Composer({ author }: { author: string }) {
       <button type="submit" disabled={!text.trim()}>
         Send
       </button>
-      {hasFailed && <p role="alert">The server did not confirm your message.</p>}
+      {unconfirmed.map((draft) => (
+        <p role="alert" key={draft.key}>
+          The server did not confirm “{draft.text}”.{' '}
+          <button type="button" onClick={() => send(draft)}>
+            Send again
+          </button>
+        </p>
+      ))}
     </form>
   )
 }

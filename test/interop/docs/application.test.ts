@@ -133,14 +133,19 @@ test('two users get everything once, while tokens expire and a node is stopped a
   status.close()
   await talkUntilTwoRefreshes()
 
-  // The backend publishes the message, but the browser gets an error. Bo then sends the restored text again.
+  // The backend publishes the message, but the browser gets an error. Bo begins the next one, and then sends it again.
   const loseResponse = (route: Route) => route.fetch().then(() => route.fulfill({ status: 502 }))
   await bo.page.route('**/api/chat', loseResponse, { times: 1 })
   said.push('only once')
   await say(bo.page, 'only once', 502)
-  await bo.shows('[role=alert]', /did not confirm/)
-  await bo.page.press('input', 'Enter')
+  await bo.page.fill('input', 'the next one')
+  await bo.shows('[role=alert]', /did not confirm “only once”/)
+  await bo.page.click('text=Send again')
   await bo.page.waitForSelector('[role=alert]', { state: 'detached' })
+  t.equal(await bo.page.inputValue('input'), 'the next one')
+
+  said.push('an address is no mention: sales@ann.example.com')
+  await say(bo.page, 'an address is no mention: sales@ann.example.com')
 
   const mention = 'look, @a @b @c @d @e @f @g @h @i @j @Ann'
   said.push(mention)
