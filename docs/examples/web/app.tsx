@@ -1,5 +1,5 @@
 import { useBus, useConnectionStatus, usePresence, useSubscription } from 'carillon/react'
-import type { SubmitEvent } from 'react'
+import { type SubmitEvent, useEffect, useRef } from 'react'
 import type { Status, User } from '../messages.js'
 import { Avatar, Chat } from './chat.js'
 import { Dashboard } from './dashboard.js'
@@ -11,6 +11,11 @@ export function App({ user }: { user: User }) {
   const mentions = useSubscription(`user:${user.id}`, { from: 'last:5', limit: 5 })
   const server = connection.type === 'connected' ? connection.server : undefined
   const ownStatus = members.find(({ id }) => id === user.id)?.state?.status ?? 'available'
+  const statusField = useRef<HTMLSelectElement>(null)
+  // The status may also come from another tab, or from before a reload.
+  useEffect(() => {
+    if (statusField.current) statusField.current.value = String(ownStatus)
+  }, [ownStatus])
 
   /** Leaves the room immediately. Otherwise the user would stay listed for the grace period of 10 seconds. */
   async function logOut(event: SubmitEvent<HTMLFormElement>) {
@@ -44,8 +49,7 @@ export function App({ user }: { user: User }) {
           </ul>
           <select
             aria-label="Your status"
-            key={ownStatus}
-            defaultValue={ownStatus}
+            ref={statusField}
             onChange={(event) => update({ status: event.target.value } satisfies Status).catch(console.error)}
           >
             <option>available</option>

@@ -71,8 +71,11 @@ test('the example page can be reloaded after any of its buttons has stopped a no
   await view.page.reload()
   await ann.locator('li', { hasText: 'before' }).waitFor()
   // With one node down, Ann uses the node that serves the page. On a slow machine, that node may be back already.
-  await view.page.locator('.stop:enabled').first().waitFor()
-  t.strictSame(await view.page.locator('.stop:enabled', { hasText: 'node-1' }).allTextContents(), [])
+  await view.page.locator('.stop:visible[aria-disabled=false]').first().waitFor()
+  t.strictSame(
+    await view.page.locator('.stop:visible[aria-disabled=false]', { hasText: 'node-1' }).allTextContents(),
+    [],
+  )
 })
 
 test("the example page's response survives a reload and a stopped node, and only one node stops at a time", async (t) => {
@@ -100,7 +103,7 @@ test("the example page's response survives a reload and a stopped node, and only
   await page.reload()
   await page.getByRole('region', { name: 'Ben', exact: true }).locator('.stop').click()
   await page.locator('#nodes li', { hasText: /down|suspect/ }).waitFor()
-  t.equal(await page.locator('.stop:enabled').count(), 0)
+  t.equal(await page.locator('.stop:visible[aria-disabled=false]').count(), 0)
 })
 
 test('the example page invents no gap, lets the user read on, and keeps a message during an outage', async (t) => {
@@ -130,8 +133,10 @@ test('the example page says that a response has expired, and why a node cannot b
   await view.shows('#response-state', /has expired/)
   await page.press('#ask', 'Enter')
   await view.shows('#response', /^Nothing is lost/)
+  t.equal(await page.locator('#ask:focus[aria-disabled=true]').count(), 1, 'Ask keeps the focus')
   await page.locator('.person .stop').first().click({ trial: true })
   await page.locator('.person .stop').first().press('Enter')
   await view.shows('.person .obstacle', /One node at a time/)
+  t.equal(await page.locator('.stop:focus[aria-disabled=true]').count(), 1, 'Stop keeps the focus')
   t.strictSame([view.errors, await view.flaws()], [[], []])
 })

@@ -59,6 +59,18 @@ test('a channel keeps the focus and its button while the figures change', async 
   t.equal(await page.inputValue('#channel'), 'b')
 })
 
+test('a channel keeps the focus when it rises', async (t) => {
+  const { node, view, page } = await open(t)
+  await publish(node, 'b', {})
+  await publish(node, 'c', { text: 'x'.repeat(99) })
+  await page.selectOption('#sort', 'bytes')
+  await view.shows('#channel-rows tr:first-child button', /^c$/)
+  await page.focus('#channel-rows button:has-text("b")')
+  await publish(node, 'b', { text: 'x'.repeat(999) })
+  await view.shows('#channel-rows tr:first-child button', /^b$/)
+  t.equal(await page.locator('#channel-rows tr:first-child button:focus').count(), 1)
+})
+
 test('a long name takes one line, on which its end is visible', async (t) => {
   const { node, view, page } = await open(t)
   const long = `response:${'user'.repeat(20)}:${crypto.randomUUID()}`

@@ -103,8 +103,9 @@ test('two users get everything once, while tokens expire and a node is stopped a
   await ann.page.waitForSelector('.typing:empty', { state: 'attached' })
   t.pass('a signal appears and ends')
 
-  await ann.page.selectOption('select', 'busy')
-  await bo.shows('.members li', /Annbusy/)
+  await ann.page.press('select', 'ArrowDown')
+  for (const view of [ann, bo]) await view.shows('.members li', /Annbusy/)
+  t.equal(await ann.page.locator('select:focus').count(), 1, 'the status field keeps the focus')
 
   let tokens = 0
   ann.page.on('response', (response) => {

@@ -46,6 +46,15 @@ export const setMessage = (element: Element, text: string, tone: Tone = ''): voi
   if (tone !== '') element.classList.add(tone)
 }
 
+/** Disables or enables a button. Unlike the attribute `disabled`, this leaves the keyboard's focus on the button. */
+export const setDisabled = (button: Element, isDisabled: boolean): void => {
+  button.ariaDisabled = String(isDisabled)
+}
+
+/** Calls `act` at each click on a button, unless `setDisabled` has disabled it. */
+export const onClick = (button: Element, act: () => unknown): void =>
+  button.addEventListener('click', () => button.ariaDisabled !== 'true' && act())
+
 /** Returns a table element, or the empty string if there are no rows. The first cell of each row is its heading. */
 export const drawTable = (caption: string, { head, rows }: PageTable): Child => {
   const drawCell = (text: string, i: number): Child =>
@@ -82,8 +91,11 @@ export const showChildren = (parent: Element, target: readonly Node[]): void => 
     return update(old, node)
   })
   for (const old of unused) old.remove()
+  const focused = document.activeElement
   for (const [i, child] of children.entries())
     if (parent.childNodes[i] !== child) parent.insertBefore(child, parent.childNodes[i] ?? null)
+  // An element loses the focus when it moves.
+  if (focused instanceof HTMLElement && focused !== document.activeElement) focused.focus({ preventScroll: true })
 }
 
 /** Changes the DOM node `old` in place, so that it has the attributes, children or text of `target`. Returns `old`. */

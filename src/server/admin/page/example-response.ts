@@ -2,7 +2,7 @@
 // only state is the id of the response, in the fragment of its URL.
 import { type Client, type ConnectionStatus, connect } from '../../../sdk/client/browser.js'
 import { readStream } from '../../../sdk/streams/read.js'
-import { elementById, setMessage, setText } from './dom.js'
+import { elementById, onClick, setDisabled, setMessage, setText } from './dom.js'
 import { type StopButton, type StopButtons, sendTrialRequest } from './example-trial.js'
 import type { Poller } from './poller.js'
 import { readStoredToken } from './token.js'
@@ -36,9 +36,9 @@ export class ResponseDemo {
     elementById('response-buttons').append(this.#stop.root)
     elementById('response-buttons').parentElement?.after(this.#stop.obstacle)
 
-    this.#requestButton.disabled = false
-    this.#requestButton.addEventListener('click', () => void this.#request())
-    this.#reload.addEventListener('click', () => location.reload())
+    setDisabled(this.#requestButton, false)
+    onClick(this.#requestButton, () => void this.#request())
+    onClick(this.#reload, () => location.reload())
   }
 
   /** Shows the response that the page was reading before it was reloaded, if there is one. */
@@ -46,7 +46,7 @@ export class ResponseDemo {
     if (!location.hash.startsWith(fragmentPrefix)) return
     const id = location.hash.slice(fragmentPrefix.length)
     elementById('assistant').scrollIntoView({ block: 'center' })
-    this.#requestButton.disabled = true
+    setDisabled(this.#requestButton, true)
     const retained = await this.#client.history(toChannel(id), { from: 'last' }).catch(() => undefined)
     if (retained?.messages.length === 0) {
       this.#showReading(false)
@@ -59,12 +59,12 @@ export class ResponseDemo {
 
   async #request(): Promise<void> {
     const id = Math.random().toString(36).slice(2)
-    this.#requestButton.disabled = true
+    setDisabled(this.#requestButton, true)
     try {
       await sendTrialRequest('respond', { id })
     } catch (error) {
       setMessage(this.#state, (error as Error).message, 'bad')
-      this.#requestButton.disabled = false
+      setDisabled(this.#requestButton, false)
       return
     }
     this.#survived = new Set()
@@ -95,9 +95,11 @@ export class ResponseDemo {
   #showReading(isReading: boolean): void {
     this.#text.hidden = !isReading && this.#text.textContent === ''
     this.#text.classList.toggle('growing', isReading)
-    this.#requestButton.disabled = isReading
-    this.#reload.disabled = !isReading
-    if (!isReading) this.#stop.setTarget(undefined)
+    setDisabled(this.#requestButton, isReading)
+    setDisabled(this.#reload, !isReading)
+    if (isReading) return
+    if (document.activeElement === this.#stop.root) this.#requestButton.focus()
+    this.#stop.setTarget(undefined)
   }
 
   /** Says from which node the page reads, and aims the stop button at that node. */

@@ -1,5 +1,5 @@
 // What the example page can ask of a trial cluster (`carillon cluster`), and the buttons that stop its nodes.
-import { el, setText } from './dom.js'
+import { el, onClick, setDisabled, setText } from './dom.js'
 import type { NodeModel } from './model.js'
 
 /** Base URL of the node that served this page. A proxy may add a path. */
@@ -39,7 +39,7 @@ export class StopButtons {
   /** Creates a hidden button. `report` shows the user why a node was not stopped. */
   create(report: (problem: string) => void): StopButton {
     const root = el('button', { type: 'button', class: 'stop', hidden: '' })
-    root.addEventListener('click', () => {
+    onClick(root, () => {
       this.#clickedMs = performance.now()
       this.#isWaiting = true
       this.#show()
@@ -69,7 +69,7 @@ export class StopButtons {
     for (const { root, obstacle } of this.#buttons) {
       const text = root.hidden ? '' : this.#findObstacle(root.value)
       setText(obstacle, text)
-      root.disabled = text !== ''
+      setDisabled(root, text !== '')
     }
   }
 
