@@ -3,13 +3,13 @@
 // that cluster sends and stores. One record that a path refuses would keep every restarted node from joining.
 
 import { deepStrictEqual } from 'node:assert'
+import { createSigner } from 'fast-jwt'
 import { type Test, test } from 'tap'
 import { revocationTenant } from '../../../../src/core/channels/names.js'
 import { detachBlock } from '../../../../src/core/log/block.js'
 import type { Block, Owned } from '../../../../src/core/log/record.js'
 import type { PeerMessage } from '../../../../src/core/peer-messages.js'
 import type { Subscribe } from '../../../../src/core/step.js'
-import { signToken } from '../../../../src/index.js'
 import { decodeBatch, encodeBatch } from '../../../../src/server/cluster/jetstream/codec.js'
 import { decode, encode } from '../../../../src/server/cluster/wire/codec.js'
 import { PeerError } from '../../../../src/server/cluster/wire/peer-error.js'
@@ -91,8 +91,10 @@ const startAccepting = async (t: Test): Promise<(prng: Prng) => Promise<Accepted
     if (input.type === 'subscribe') accepted.joins.push(input)
     step(input)
   }
+  // Other libraries also sign the users that our signer refuses.
+  const sign = createSigner({ key: jwtSecret, expiresIn: '1h' })
   const post = async (tenant: string, claims: object, [route, body]: readonly [string, object]): Promise<void> => {
-    const token = await signToken({ tenants: '*', publish: '*', subscribe: '*', ...claims }, jwtSecret)
+    const token = sign({ tenants: '*', publish: '*', subscribe: '*', ...claims })
     const headers = { authorization: `Bearer ${token}`, 'content-type': 'application/json' }
     const url = `${node.url}/${encodeURIComponent(tenant)}/bus/${route}`
     const response = await fetch(url, { method: 'POST', headers, body: JSON.stringify(body) })

@@ -63,7 +63,7 @@ test('the main help lists the commands in groups, one line each', (t) => {
   t.strictSame(titles, ['Server', 'Messaging', 'Monitoring', 'Admin', 'Testing', 'Other'])
   const lines = groups.flatMap((group) => group.split('\n').slice(1))
   t.equal(lines.length, wholeProgram.commands.length + 1, 'and one for help')
-  for (const line of lines) t.match(line, /^ {2}[a-z, ]{18}[A-Z].{9,59}$/)
+  for (const line of lines) t.match(line, /^ {2}[a-z, -]{18}[A-Z].{9,59}$/)
   t.match(groups.at(-1), /^Other commands:\n {2}completion .*\n {2}version .*\n {2}help .*$/)
   t.end()
 })
