@@ -17,7 +17,7 @@ export const deliveryMutants: Mutants = {
         }`,
       ],
     ],
-    caughtBy: ['crashes', 19, 'causality'],
+    caughtBy: ['crashes', 1, 'causality'],
   },
   /** R7: cursors keep the numbers of origins that this node does not know. */
   keepUnknownOrigins: {

@@ -26,6 +26,6 @@ export const logMutants: Mutants = {
   rangesTravel: {
     file: 'core/log/record-store.ts',
     edits: [['const coversRange = dedupKey !== undefined && since < number', 'const coversRange = false']],
-    caughtBy: ['producers', 17, 'wrong deduplication'],
+    caughtBy: ['producers', 32, 'wrong deduplication'],
   },
 }

@@ -458,7 +458,7 @@ export const meshMutants: Mutants = {
           .every(({ id }) => !this.#matrixClock.has(id) || this.#matrixClock.of(id, origin.id) >= seq)`,
       ],
     ],
-    caughtBy: ['messages', 1, 'commit order'],
+    caughtBy: ['messages', 2, 'commit order'],
   },
 
   /** A member that confirms records, but ever later, is excluded. */
@@ -567,6 +567,6 @@ export const meshMutants: Mutants = {
   truncateTails: {
     file: 'core/mesh/view-sync.ts',
     edits: [['origin.truncate(target.get(origin.id) ?? 0)', '{}']],
-    caughtBy: ['cuts', 137, 'causality'],
+    caughtBy: ['cuts', 256, 'diverged'],
   },
 }

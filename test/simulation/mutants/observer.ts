@@ -26,7 +26,7 @@ export const observerMutants: Mutants = {
   wholeCopies: {
     file: 'core/observer/observer-log.ts',
     edits: [['const isCommitting = !this.serves && !this.draining', 'const isCommitting = true']],
-    caughtBy: ['observers', 16, 'causality'],
+    caughtBy: ['observers', 4, 'causality'],
   },
   /** The lag of an observer includes the lag of its source. */
   lagAddsUp: {

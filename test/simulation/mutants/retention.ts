@@ -61,13 +61,13 @@ export const retentionMutants: Mutants = {
   floors: {
     file: 'core/retention/channels.ts',
     edits: [['channel.raiseFloor(origin, seq, nowMs)', '']],
-    caughtBy: ['tiny', 14, 'unreported gap'],
+    caughtBy: ['tiny', 21, 'unreported gap'],
   },
   /** R8: the messages of a forgotten origin leave the rings. */
   evictForgotten: {
     file: 'core/retention/channels.ts',
     edits: [['this.forgetting.set(origin, seq)', '']],
-    caughtBy: ['retention', 42, 'corrupt ring'],
+    caughtBy: ['retention', 2, 'corrupt ring'],
   },
   /** Each later eviction raises the floors of a pattern. */
   patternFollowsFloors: {

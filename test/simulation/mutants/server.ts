@@ -9,7 +9,7 @@ export const serverMutants: Mutants = {
     edits: [
       ['yield this.disk.sync(file)\n    yield this.disk.write(file, header', 'yield this.disk.write(file, header'],
     ],
-    caughtBy: ['statefiles', 1, 'state file'],
+    caughtBy: ['statefiles', 4, 'state file'],
   },
   /** A save ends only when its header is on disk. */
   stateFileSyncsHeader: {
@@ -46,7 +46,7 @@ export const serverMutants: Mutants = {
   recoveryGap: {
     file: 'server/protocols/centrifugo/recovery.ts',
     edits: [['page && !page.gap;', 'page;']],
-    caughtBy: ['centrifugo', 5, 'false recovery'],
+    caughtBy: ['centrifugo', 2, 'false recovery'],
   },
   /** An offset names one message. The newest message is no substitute for it. */
   recoveryOffset: {
@@ -58,7 +58,7 @@ export const serverMutants: Mutants = {
   recoveryQuietFloor: {
     file: 'core/log/floors.ts',
     edits: [['this.quiet.get(channelHash)?.seq ?? 0', '0']],
-    caughtBy: ['centrifugoquiet', 6, 'unreported gap'],
+    caughtBy: ['centrifugoquiet', 7, 'unreported gap'],
   },
   /** The search covers as many messages as a reply may carry. */
   recoverySearch: {
