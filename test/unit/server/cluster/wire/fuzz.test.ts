@@ -91,6 +91,7 @@ const disturb = (net: ScriptedNetwork, prng: Prng, rate: number): void => {
 
 test('mutated frames between nodes crash no node', async (t) => {
   let bad = 0
+  let stopped = 0
   await fuzz(t, { short: 30, long: 150 }, (prng) => {
     const net = new ScriptedNetwork()
     const [a, b, c] = net.start(['a', 'b', 'c']) as [ScriptedNode, ScriptedNode, ScriptedNode]
@@ -103,7 +104,10 @@ test('mutated frames between nodes crash no node', async (t) => {
     }
     net.lose = () => false
     bad += [a, b, c].reduce((sum, { hangups }) => sum + hangups.length, 0)
-    for (const node of net.nodes) {
+    // A changed acknowledgement can be a plausible lie. Its receiver stops when a record then arrives out of order.
+    const running = net.nodes.filter(({ reports }) => !reports.some(({ event }) => event === 'invariant_broken'))
+    stopped += net.nodes.length - running.length
+    for (const node of running) {
       const kept = node.gauge('unacknowledged_bytes') + node.gauge('staged_bytes') + node.gauge('queued_bytes')
       must(kept < 2 ** 20, 'too much is retained', kept)
       must(node.engine.audit().length === 0, 'broken', node.engine.audit())
@@ -118,4 +122,5 @@ test('mutated frames between nodes crash no node', async (t) => {
     }
   })
   compare(t, bad, '>', 0, 'some frames were refused')
+  compare(t, stopped, '<', bad / 10, 'nearly all changes that do harm are refused instead')
 })
