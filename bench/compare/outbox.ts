@@ -90,7 +90,8 @@ const measure = async (system: System, serverUrl: string, seconds: Seconds): Pro
   const url = new URL(serverUrl)
   url.pathname = name
   const server = new pg.Pool({ connectionString: serverUrl })
-  const db = new pg.Pool({ connectionString: url.href })
+  // Dropping the database ends the connections that are still closing.
+  const db = new pg.Pool({ connectionString: url.href }).on('error', () => {})
   await server.query(`CREATE DATABASE ${name}`)
   try {
     await db.query(system.schema)
