@@ -34,7 +34,7 @@ export class PendingPublish {
   readonly fresh: number[]
   /** The sequence number of this publish's first record in the node's log. Its other records follow consecutively. */
   firstSeq = 0
-  /** What the publish takes of its user's window. Undefined if it has no user. */
+  /** How much this publish counts towards its user's limit on unconfirmed messages. Undefined without a user. */
   charge: WindowCharge | undefined
   next: PendingPublish | undefined
   previous: PendingPublish | undefined
@@ -279,7 +279,7 @@ export class Admission {
   #checkedAt = 0
   /** The publishes that wait for room in their user's window, by user. No queue is empty. */
   readonly #waiting = new Map<string, RequestQueue>()
-  /** The size of the publishes in `queue` and `#waiting`. */
+  /** The total bytes of the publishes that have not been appended to the log yet: those in `queue` and `#waiting`. */
   readonly #queued: { bytes: number }
   readonly #queueHeadroom: Headroom
   readonly #earlyHeadroom = new Headroom(earlyLimits.count)

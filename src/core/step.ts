@@ -160,7 +160,10 @@ export type Input =
   | Publish
   | PublishEphemeral
   | Subscribe
-  /** Erases the remembered ephemeral messages of these channels and patterns, for a purge that the log will not see. */
+  /**
+   * Erases the remembered ephemeral messages of these channels and patterns. A purge needs this at a node on JetStream
+   * that does not have the tenant open, and so never reads the purge's marker.
+   */
   | ({ readonly type: 'eraseValues' } & Pick<Subscribe, 'tenant' | 'channels'>)
   /**
    * The subscriber has disconnected. `isMoved` is true if this node closed the connection to balance load. The client

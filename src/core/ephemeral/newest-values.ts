@@ -65,7 +65,10 @@ export class NewestValues implements RememberedValues {
     return this.#byTenant.used
   }
 
-  /** Makes a message its sender's value on each of its channels. If it does not fit, the sender has no value there. */
+  /**
+   * Remembers a message as its sender's newest one on each of its channels. If there is no memory for it, the sender's
+   * previous message is still forgotten, so that no subscriber gets a stale one.
+   */
   add(arrival: Arrival): void {
     const { tenant, channel: names, producer, sequence } = arrival.message
     for (const channel of namesIn(names)) {

@@ -31,7 +31,7 @@ export interface SenderContext extends PageContext {
   listTenants(): Promise<readonly string[]>
 }
 
-/** A period in which this node is the sender. */
+/** The state that this node keeps from when it becomes the cluster's one sender of webhooks until it loses that role. */
 interface Term {
   readonly context: FeedContext
   readonly feeds: Map<string, MessageFeed>

@@ -23,7 +23,10 @@ const isJsonObject = (data: Buffer, options: HttpOptions): boolean => {
   }
 }
 
-/** Returns the message and its idempotency key. Throws NodeError if it is too large, or is an invalid JSON object. */
+/**
+ * Parses the data of a publish from one of Centrifugo's SDKs. A JSON object may carry an idempotency key, and any other
+ * data becomes a binary message. Throws NodeError if the data is too large, or is an object that no node accepts.
+ */
 export const parsePayload = (data: Buffer, options: HttpOptions): Pick<PublishItem, 'message' | 'key'> => {
   if (!isJsonObject(data, options)) return { message: toBinaryPayload(data.toString('latin1'), options) }
   const message = parseJsonPayload(data, options)
