@@ -64,6 +64,9 @@ export interface Marker {
   records: number
 }
 
+/** The record of a marker. One from the state file has no `acceptedAtMs`. */
+type MarkerRecord = Pick<Entry, 'tenant' | 'channel' | 'lastValue'> & Partial<Pick<Entry, 'acceptedAtMs'>>
+
 const full: Refusal = {
   code: 'quota_exceeded',
   limit: 'purges',
@@ -92,8 +95,8 @@ export class Purges {
   readonly pending = new Map<Marker, string>()
   /** The markers that last longer at this node than the other nodes know. See `LastValues.extendMarker`. */
   readonly extended = new Set<Marker>()
-  /** Called with the channel or pattern of each purge that this node learns of. */
-  onPurge: ((tenant: string, name: string) => void) | undefined
+  /** Called with the channel or pattern of each purge that this node learns of, and its `acceptedAtMs`. */
+  onPurge: ((tenant: string, name: string, purgedMs: number | undefined) => void) | undefined
   readonly #byKey = new Map<string, Marker>()
   readonly #sorted = new NameIndex<Marker>()
   /**
@@ -138,7 +141,7 @@ export class Purges {
   }
 
   /** Puts the purge with this Lamport time into force, whether or not its record is stored. */
-  learn({ tenant, channel, lastValue }: Pick<Entry, 'tenant' | 'channel' | 'lastValue'>, time: number): Marker {
+  learn({ tenant, channel, lastValue, acceptedAtMs }: MarkerRecord, time: number): Marker {
     const marker = this.#getOrCreateMarker(tenant, channel)
     marker.untilMs = Math.max(marker.untilMs, lastValue?.untilMs ?? 0)
     if (marker.records === 0) this.#orphans.add(marker)
@@ -150,7 +153,7 @@ export class Purges {
     this.latest = Math.max(this.latest, time)
     this.version++
     this.pending.set(marker, marker.prefix)
-    this.onPurge?.(tenant, targetOf(channel))
+    this.onPurge?.(tenant, targetOf(channel), acceptedAtMs)
     return marker
   }
 

@@ -41,7 +41,7 @@ export interface RememberedValues {
   readonly arrivals: number
   read(request: Subscribe, limit: number): ValuesPage | undefined
   skip(request: Subscribe): void
-  erase(tenant: string, name: string): void
+  erase(tenant: string, name: string, purgedMs?: number): void
 }
 
 export interface MessageStoreOptions {

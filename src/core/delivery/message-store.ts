@@ -46,7 +46,7 @@ export class MessageStore {
     const { options, usage, results, onPresence } = context
     this.channels = new Channels(orderedLog, options, usage, results.counters, onPresence)
     this.subscribers = new Subscribers({ ...context, orderedLog, channels: this.channels })
-    this.channels.purges.onPurge = (tenant, name) => context.values?.erase(tenant, name)
+    this.channels.purges.onPurge = (tenant, name, purgedMs) => context.values?.erase(tenant, name, purgedMs)
     orderedLog.records.onFailure = (error) => results.reportInternalError(error)
   }
 

@@ -132,7 +132,8 @@ export class FanOut {
  */
 const advancePolls = (subscriptions: readonly WaitingSubscription[], arrivals: readonly Arrival[]): void => {
   const advanced = new Map<string, string>()
-  const advance = (text: string): string => new ValuesCursor(text).advance(arrivals).toString()
+  const advance = (text: string): string =>
+    new ValuesCursor(text).advance(arrivals.map(({ message }) => message)).toString()
   for (const { subscriber, isPush, limit } of subscriptions) {
     if (isPush || limit < arrivals.length || subscriber.valuesCursor === undefined) continue
     subscriber.valuesCursor = advanced.getOrInsertComputed(subscriber.valuesCursor, advance)

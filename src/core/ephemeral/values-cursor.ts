@@ -3,7 +3,7 @@
 // needs no clock. Its text has `~`, the short id and the number in base 36 for each node, as in `~Kx4a_72s~nodeB71c`.
 import { valuesSeparator } from '../../shared/values-separator.js'
 import type { NodeId } from '../log/node-id.js'
-import type { Arrival } from './arrival.js'
+import type { EphemeralMessage } from '../peer-messages.js'
 
 /** The length of a node's short id, which is the random part of its id. */
 export const originLength = 6
@@ -20,6 +20,8 @@ export const valuesCursorLimits = {
 
 export const toOrigin = (id: NodeId): string => id.slice(-originLength)
 
+type Numbered = Pick<EphemeralMessage, 'origin' | 'serial'>
+
 export class ValuesCursor {
   /** The serial numbers by origin, the most recently advanced last. */
   readonly #serials = new Map<string, number>()
@@ -30,14 +32,14 @@ export class ValuesCursor {
       this.#serials.set(origin, Number.parseInt(serial, 36))
   }
 
-  covers({ message }: Arrival): boolean {
-    return message.serial <= (this.#serials.get(message.origin) ?? 0)
+  covers({ origin, serial }: Numbered): boolean {
+    return serial <= (this.#serials.get(origin) ?? 0)
   }
 
-  advance(arrivals: Iterable<Arrival>): this {
-    for (const arrival of arrivals) {
-      if (this.covers(arrival)) continue
-      const { origin, serial } = arrival.message
+  advance(messages: Iterable<Numbered>): this {
+    for (const message of messages) {
+      if (this.covers(message)) continue
+      const { origin, serial } = message
       this.#serials.delete(origin)
       this.#serials.set(origin, serial)
     }
@@ -45,7 +47,7 @@ export class ValuesCursor {
   }
 
   /** Forgets the origins that are not in `live`, except the latest few. Otherwise each restart would lengthen it. */
-  prune(live: ReadonlySet<string>): this {
+  prune(live: Pick<ReadonlySet<string>, 'has'>): this {
     const foreign = [...this.#serials.keys()].filter((origin) => !live.has(origin))
     for (const origin of foreign.slice(0, -valuesCursorLimits.maxForeign)) this.#serials.delete(origin)
     return this

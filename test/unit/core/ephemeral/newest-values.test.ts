@@ -6,10 +6,18 @@ import { tickLimits } from '../../../../src/core/ephemeral/adaptive-tick.js'
 import { ephemeralLimits } from '../../../../src/core/ephemeral/limits.js'
 import { valuesCursorLimits } from '../../../../src/core/ephemeral/values-cursor.js'
 import type { EphemeralMessage } from '../../../../src/core/peer-messages.js'
-import type { From, Subscribe, Subscriber } from '../../../../src/core/step.js'
+import type { Delivery, From, Subscribe, Subscriber } from '../../../../src/core/step.js'
 import { findValuesCursor, parseFrom } from '../../../../src/server/http/start-position.js'
+import { ScriptedJetStreamCluster } from '../../../scenarios/support/jetstream-cluster.js'
 import { compare } from '../../../support/compare.js'
-import { type MessageFields, message, nodeId, SingleNode, textsOf } from '../../../support/single-node.js'
+import {
+  type MessageFields,
+  message,
+  nodeId,
+  SingleNode,
+  textsOf,
+  toEphemeralInput,
+} from '../../../support/single-node.js'
 import { makeBusy } from './busy.js'
 
 const last: From = { last: 1 }
@@ -112,6 +120,72 @@ test('pages are limited by count and size, skip no value, and end', (t) => {
   t.end()
 })
 
+/** Returns a node with far more values than one step may visit. Three nodes have accepted them in turn. */
+const createCrowded = (): Node => {
+  const node = new Node({ maxStepWork: 10 })
+  for (let n = 1; n <= 100; n++) {
+    const channel = n % 25 === 0 ? 'rare' : `c:${n}`
+    node.receive(`${n}`, { channel, origin: `node_${n % 3}`, serial: n })
+  }
+  return node
+}
+
+const readPages = (node: Node, channels: readonly string[], valuesCursor = '') => {
+  const pages = [node.read(channels, valuesCursor, { limit: 1000 })]
+  while (pages.at(-1)?.poll.delivery?.more) pages.push(node.read(channels, pages.at(-1)?.next, { limit: 1000 }))
+  return { texts: pages.flatMap(({ poll }) => poll.texts), count: pages.length, next: pages.at(-1)?.next }
+}
+
+test('a read of many values takes as many steps as their work needs, and keeps their order', (t) => {
+  const node = createCrowded()
+  node.receive('of another tenant', { tenant: 'other', channel: 'rare', serial: 101 })
+  node.receive('expired', { channel: 'rare', serial: 102, ageMs: 5000 })
+  const all = readPages(node, [patternName('*')])
+  t.strictSame(
+    all.texts,
+    Array.from({ length: 100 }, (_, n) => `${n + 1}`),
+  )
+  compare(t, all.count, '>=', 10)
+
+  const rare = readPages(node, [patternName('*re')])
+  t.strictSame(rare.texts, ['25', '50', '75', '100'])
+  compare(t, rare.count, '>=', 10)
+  t.match(readPages(node, ['rare']), { texts: rare.texts, count: 1 }, 'a few values are found by their name')
+  t.end()
+})
+
+test('among many values, the next poll visits only the new ones, and a poll from now none', (t) => {
+  const node = createCrowded()
+  const channels = [patternName('*re')]
+  let { next } = node.read(channels, '', { from: 'now' })
+  for (let n = 101; n < 120; n++) {
+    node.receive('unwanted', { sequence: n, serial: n })
+    const poll = readPages(node, channels, next)
+    t.match(poll, { texts: { length: 0 }, count: 1 })
+    t.match(poll.next, `~node_A${n.toString(36)}`)
+    next = poll.next ?? ''
+  }
+  node.receive('25', { channel: 'rare', sequence: 2, serial: 120 })
+  t.strictSame(readPages(node, channels, next).texts, ['25'])
+  t.strictSame(readPages(node, channels).texts, ['50', '75', '100', '25'])
+  t.end()
+})
+
+test('replaced values leave no work behind, and no page ends within a message', (t) => {
+  const node = createCrowded()
+  const { count } = readPages(node, [patternName('*')])
+  for (let n = 101; n < 1000; n++) node.receive('busy', { sequence: n, serial: n })
+  const names = Array.from({ length: 20 }, (_, n) => `n${n}`)
+  node.receive('wide', { channel: joinNames(names), serial: 1000 })
+  compare(t, readPages(node, [patternName('*')]).count, '<=', count + 2)
+  t.equal(
+    node.read([patternName('n*')], '~node_Arr~node_0rr~node_1rr~node_2rr').poll.delivery?.ephemeral?.[0]?.channels
+      ?.length,
+    names.length,
+  )
+  t.end()
+})
+
 test('a poll from now gets no earlier value, and the next poll gets what came in between, once', (t) => {
   const node = new Node()
   node.send('a', 'earlier', 'ann')
@@ -198,6 +272,20 @@ test('a purge erases values, also those that are still on their way', (t) => {
   t.strictSame(node.read(['a'], '', { tenant: 'other' }).poll.texts, ['of another tenant'])
   node.step({ type: 'eraseValues', tenant: 'main', channels: [patternName('a*')] })
   t.strictSame(node.values(all), ['q'])
+  t.end()
+})
+
+test('a node that opens a tenant on JetStream keeps the values that are newer than its purges', (t) => {
+  const cluster = new ScriptedJetStreamCluster()
+  const [purger, idle] = [cluster.start('purger'), cluster.add('idle')]
+  idle.receiveEvents()
+  const send = (text: string): void => idle.step(toEphemeralInput(message('a', text, { ttlMs: 60_000 }), text))
+  send('before')
+  purger.publish(toMarkers({ tenant: 'main', channels: ['a'] }))
+  cluster.pass(2 * ephemeralLimits.maxAgeMs)
+  send('after')
+  t.notOk(idle.tenants.includes('main'))
+  t.strictSame(textsOf(idle.readPage(last, ['a'], { subscriber: { valuesCursor: '' } }) as Delivery), ['after'])
   t.end()
 })
 
