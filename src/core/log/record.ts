@@ -29,6 +29,14 @@ export const isBinary = ({ tail }: Pick<MessageBody, 'tail'>): boolean => tail.c
 /** Returns the bytes of a binary message. */
 export const bytesIn = ({ tail }: Pick<MessageBody, 'tail'>): ByteString => tail.slice(binaryMark.length)
 
+/** Returns the JSON object of a message that is not binary, without the field `message_id` that subscribers get. */
+export const formatWithoutId = ({ head, tail }: MessageBody): ByteString => {
+  if (head === '') return `{${tail}`
+  const before = head.slice(0, -'"message_id":'.length)
+  const after = tail.replace(/^\s*,/, '')
+  return after === tail ? before.replace(/,\s*$/, '') + tail : before + after
+}
+
 /**
  * The subset of `Buffer` that `ByteSlice` needs. It is declared here because the browser code of the status page
  * imports this file's types, and cannot use Node.js types.

@@ -4,7 +4,7 @@ import { hostname } from 'node:os'
 import { kindOf, namesIn } from '../../core/channels/names.js'
 import { parseRetentionRule } from '../../core/channels/retention-rules.js'
 import { ephemeralLimits } from '../../core/ephemeral/limits.js'
-import type { NewMessage } from '../../core/log/record.js'
+import { formatWithoutId, type NewMessage } from '../../core/log/record.js'
 import type { NewEphemeral } from '../../core/peer-messages.js'
 import type { Publish } from '../../core/step.js'
 import { createSizeError } from '../../shared/errors.js'
@@ -68,7 +68,7 @@ export class EphemeralPublishes {
   }
 
   #convertOne(message: NewMessage, source: Source): NewEphemeral {
-    const { tenant, channel, tail, attributes = '', dedupKey, publisher = '' } = message
+    const { tenant, channel, head, tail, attributes = '', dedupKey, publisher = '' } = message
     const { maxMessageBytes, defaultTtlMs } = ephemeralLimits
     if (kindOf(tenant) === 'leases') refuse('state and leave cannot be ephemeral')
     if (channel.length + tail.length > maxMessageBytes)
@@ -91,7 +91,7 @@ export class EphemeralPublishes {
     return {
       tenant,
       channel,
-      tail: tail.toString(),
+      tail: head === '' ? tail.toString() : formatWithoutId({ head, tail: tail.toString() }).slice('{'.length),
       attributes,
       producer,
       sequence: number ?? this.#nextSequence(),
@@ -114,7 +114,10 @@ export class EphemeralPublishes {
    * so a sender's messages keep their order whichever worker accepts each.
    */
   #nextSequence(): number {
-    const microseconds = Math.floor(1000 * (performance.timeOrigin + performance.now()))
+    // The precise clock ignores a sleep of the host or a step of its clock, so it may differ between processes.
+    const precise = Math.floor(1000 * (performance.timeOrigin + performance.now()))
+    const coarse = 1000 * Date.now()
+    const microseconds = Math.min(Math.max(precise, coarse), coarse + 999)
     this.#lastSequence = Math.max(this.#lastSequence + 1, microseconds)
     return this.#lastSequence
   }

@@ -1,7 +1,7 @@
 // Turns a page of messages into the body of one webhook request. docs/guides/message-webhooks.md describes the events.
 import { hash } from 'node:crypto'
 import { isPresenceName } from '../../core/channels/names.js'
-import { bytesIn, isBinary } from '../../core/log/record.js'
+import { bytesIn, formatWithoutId, isBinary } from '../../core/log/record.js'
 import { webhookLimits } from '../../core/occupancy/webhook-feed.js'
 import type { DeliveredMessage, Delivery, GapReason } from '../../core/step.js'
 import type { ByteString } from '../../shared/byte-string.js'
@@ -20,14 +20,6 @@ export interface MessageBatch extends WebhookRequest {
 
 const envelope = { start: '{"events":[', end: ']}' }
 
-/** Returns a message as it was published, without the field `message_id` that subscribers get. */
-const formatPayload = ({ head, tail }: DeliveredMessage): ByteString => {
-  if (head === '') return `{${tail}`
-  const before = head.slice(0, -'"message_id":'.length)
-  const after = tail.replace(/^\s*,/, '')
-  return after === tail ? before.replace(/,\s*$/, '') + tail : before + after
-}
-
 /** Returns the user of the token or API key that has published a message, if it has named one. */
 const findSender = ({ provenance }: DeliveredMessage): string | undefined => {
   const publisher = provenance?.publisher
@@ -38,7 +30,7 @@ const findSender = ({ provenance }: DeliveredMessage): string | undefined => {
 const formatEvent = (tenant: string, message: DeliveredMessage): ByteString => {
   const { channel, channels, id } = message
   const fields = JSON.stringify({ type: 'message', tenant, channel, channels, id, sender: findSender(message) })
-  const payload = isBinary(message) ? `"base64":"${btoa(bytesIn(message))}"` : `"message":${formatPayload(message)}`
+  const payload = isBinary(message) ? `"base64":"${btoa(bytesIn(message))}"` : `"message":${formatWithoutId(message)}`
   return `${toByteString(fields.slice(0, -1))},${payload}}`
 }
 

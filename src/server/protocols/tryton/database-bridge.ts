@@ -1,13 +1,15 @@
 // Publishes the bus messages that trytond sends through PostgreSQL's `NOTIFY` (`--tryton-listen`).
-import { randomUUID } from 'node:crypto'
+import { hash, randomUUID } from 'node:crypto'
 import { Socket } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type pg from 'pg'
 import { detachBlock } from '../../../core/log/block.js'
 import type { NewMessage } from '../../../core/log/record.js'
+import type { NewEphemeral } from '../../../core/peer-messages.js'
 import type { FeedStatus } from '../../../core/status.js'
 import { getErrorMessage } from '../../../shared/error-message.js'
 import { NodeError } from '../../../shared/errors.js'
+import { EphemeralPublishes } from '../../http/ephemeral-publishes.js'
 import type { HttpOptions } from '../../http/limits.js'
 import { JsonReader } from '../../json/reader.js'
 import { computeReconnectMs, createPgClient } from '../../runtime/postgres.js'
@@ -104,6 +106,7 @@ export class DatabaseBridge {
   readonly #url: string
   readonly #dependencies: DatabaseBridgeDependencies
   readonly #queue: PublishQueue
+  readonly #ephemeralPublishes: EphemeralPublishes
   /**
    * The socket of the current PostgreSQL connection. Each connection has a new socket, and events from earlier sockets
    * are ignored.
@@ -126,6 +129,7 @@ export class DatabaseBridge {
     this.#url = url
     this.#dependencies = dependencies
     this.database = parseDatabase(url)
+    this.#ephemeralPublishes = new EphemeralPublishes(dependencies.http)
     this.#queue = new PublishQueue({
       node,
       report,
@@ -268,7 +272,10 @@ export class DatabaseBridge {
     this.#received++
     try {
       const message = readNewMessage(Buffer.from(payload), this.database, this.#dependencies.http)
-      this.#queue.add(detachBlock(message))
+      const source = { isEphemeral: false, connection: this, memoryPrincipal: undefined }
+      const [ephemeral] = this.#ephemeralPublishes.convert([message], 1, source) ?? []
+      if (ephemeral) this.#publishEphemeral(ephemeral, message.dedupKey?.key)
+      else this.#queue.add(detachBlock(message))
     } catch (error) {
       if (!(error instanceof NodeError)) throw error
       // Log only the first invalid notification, because any user of the database could flood the log with them.
@@ -276,6 +283,16 @@ export class DatabaseBridge {
       if (this.#refused > 1) return
       this.#dependencies.report({ event: 'tryton_refused', detail: { database: this.database, reason: error.message } })
     }
+  }
+
+  /**
+   * Publishes a message that a retention rule makes ephemeral. Every listening node does so, and no node remembers its
+   * key. So the key names the message's sender, and the nodes drop that sender's repeats.
+   */
+  #publishEphemeral(message: NewEphemeral, key: string | undefined): void {
+    const sender = key && { producer: hash('sha256', key, 'base64url').slice(0, message.producer.length), sequence: 0 }
+    const publisher = { settle: () => {} }
+    this.#dependencies.node.step({ type: 'publishEphemeral', publisher, messages: [{ ...message, ...sender }] })
   }
 
   /** Abandons the PostgreSQL connection on this socket, and reconnects after a random delay. */

@@ -4,6 +4,7 @@ import { lossTarget, markerName } from '../../../../../src/core/channels/names.j
 import type { Outcome, Publish } from '../../../../../src/core/step.js'
 import { httpDefaults } from '../../../../../src/server/http/limits.js'
 import type { ResultHandler } from '../../../../../src/server/http/node-handle.js'
+import type { NodeRuntime } from '../../../../../src/server/node/node.js'
 import {
   createBridges,
   DatabaseBridge,
@@ -15,7 +16,7 @@ import { compare } from '../../../../support/compare.js'
 import { FakeNode } from '../../../../support/fake-node.js'
 import { NodeClient } from '../../../../support/node-client.js'
 import { ask } from '../../../../support/request.js'
-import { startNode } from '../../../../support/test-nodes.js'
+import { startNode, startNodes } from '../../../../support/test-nodes.js'
 import { until, waitLimitMs } from '../../../../support/until.js'
 import { FakePostgres } from './fake-postgres.js'
 
@@ -159,6 +160,25 @@ test('after an outage of the database, subscribers receive a gap', async (t) => 
   t.equal(gap, true)
   postgres.notify('user:1', { message_id: 'later' })
   t.equal((await poll(message.message_id)).gap, undefined)
+})
+
+test('a notification on an ephemeral channel is not stored, and arrives once although two nodes listen', async (t) => {
+  const postgres = await FakePostgres.start(t)
+  const nodes = await startNodes(t, 2, {
+    trytonListen: [postgres.url('main')],
+    channelRetention: ['pos:*=ephemeral:1h'],
+  })
+  for (const node of nodes) await until('it listens', () => node.status().feeds?.[0]?.state === 'listening')
+  const { frames } = new NodeClient(t, nodes[0] as NodeRuntime).socket('?channel=pos:1&channel=a')
+  await frames.nth(0)
+  for (const n of [1, 2]) postgres.notify('pos:1', { x: n, message_id: `m-${n}`, y: n })
+  for (const node of nodes) await until('it has heard both', () => node.status().feeds?.[0]?.heard === 2)
+  for (const node of nodes) await new NodeClient(t, node).publish('a', {})
+  await until('the later messages arrive', () => frames.items.filter(({ channel }) => channel === 'a').length === 2)
+  t.strictSame(
+    frames.items.filter(({ channel }) => channel === 'pos:1').map((frame) => [frame['ephemeral'], frame['message']]),
+    [1, 2].map((n) => [true, { x: n, y: n }]),
+  )
 })
 
 test('a listener stays while the server refuses the connections of its probes', async (t) => {
