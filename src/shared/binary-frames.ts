@@ -1,7 +1,10 @@
 // The constants of the binary frames that clients send. docs/reference/http-api.md defines these frames.
 
-/** Ends the JSON of a binary publish request, which the raw payloads follow. No JSON text contains this byte. */
-export const jsonEnd = 0
+/**
+ * Precedes each raw payload of a binary publish request, and so ends its JSON, which cannot contain this byte. It is
+ * also a node's `binaryMark`, so the node can store the payload straight from the request.
+ */
+export const payloadStart = 0
 
 /** The `Content-Type` of such a request over HTTP. */
 export const binaryRequestType = 'application/vnd.carillon.binary'

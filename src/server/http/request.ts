@@ -64,6 +64,7 @@ export interface Route extends Routable {
 }
 
 const jsonType = /^application\/(?:[\w.-]+\+)?json\s*(?:;|$)/i
+const bytesType = /^application\/octet-stream\s*(?:;|$)/i
 const otherCharset = /;\s*charset\s*=\s*(?!"?utf-?8"?\s*(?:;|$))/i
 
 /**
@@ -218,6 +219,7 @@ export class HttpRequest extends BaseRequest implements PendingWrite, Sheddable 
       this.assignConnection()
       // With JSON, the fast path admits no other parameter than `cluster`.
       if (!fastPathRoute && target.query !== '' && !this.#hasBytes) {
+        if (route.handleBytes && /(?:^|&)channel=/.test(target.query)) refuseRawBodyType()
         const { parameters, postParameters = parameters } = route
         const { method } = this.head
         const kind = { isProbe: route.isProbe === true, isGet: method === 'GET' }
@@ -232,7 +234,7 @@ export class HttpRequest extends BaseRequest implements PendingWrite, Sheddable 
       // If the fast path has found the route, it has also checked the headers that describe the body.
       if (!fastPathRoute) {
         if (this.head.size > 0) this.context.counters.slowPath++
-        checkPayload(this.head, this.context.options[bodyLimit], this.#hasBytes)
+        checkPayload(this.head, this.context.options[bodyLimit], route)
         if (this.headers.expect && !this.head.isHttp10) this.connection.write('HTTP/1.1 100 Continue\r\n\r\n')
       }
       this.connection.charges.report('head_accepted')
@@ -610,7 +612,7 @@ export class HttpRequest extends BaseRequest implements PendingWrite, Sheddable 
 export const isJson = (type: string): boolean => jsonType.test(type) && !otherCharset.test(type)
 
 export const isBinaryType = (type: string | undefined): boolean =>
-  type === 'application/octet-stream' || type === binaryRequestType
+  type === binaryRequestType || bytesType.test(type ?? '')
 
 /** True if a request has a body of a binary type, and its route takes that. */
 export const takesBytes = (route: Route | undefined, { headers }: Pick<RequestHead, 'headers'>): boolean =>
@@ -620,13 +622,20 @@ export const takesBytes = (route: Route | undefined, { headers }: Pick<RequestHe
  * Throws NodeError unless the body is uncompressed JSON or bytes of at most `maxBytes`. Requiring one of these types
  * makes browsers send a CORS preflight first. With the type of a form, every web page could publish here.
  */
-const checkPayload = ({ headers, length }: RequestHead, maxBytes: number, hasBytes: boolean): void => {
+const checkPayload = ({ headers, length }: RequestHead, maxBytes: number, route: Route): void => {
   const { 'content-encoding': encoding = 'identity', 'content-type': type = '' } = headers
   if (encoding.toLowerCase() !== 'identity')
     throw new NodeError('unsupported_encoding', 'the body must not be compressed')
-  if (!hasBytes && !isJson(type))
-    throw new NodeError('unsupported_media_type', 'the body must be application/json, in UTF-8')
+  if (!isJson(type) && !takesBytes(route, { headers })) {
+    const alternative = route.handleBytes ? ', or application/octet-stream' : ''
+    throw new NodeError('unsupported_media_type', `the body must be application/json, in UTF-8${alternative}`)
+  }
   if (Number.isFinite(length)) checkBodySize(length, maxBytes)
+}
+
+const refuseRawBodyType = (): never => {
+  const advice = 'send the Content-Type application/octet-stream, or name the channel in a JSON body'
+  throw new NodeError('unsupported_media_type', `only a raw body has its channel in the URL: ${advice}`)
 }
 
 export const checkBodySize = (bytes: number, maxBytes: number): void => {

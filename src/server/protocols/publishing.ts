@@ -48,9 +48,13 @@ const checkMessageSize = (bytes: number, maxBytes: number): void => {
 }
 
 /** Returns the payload of a binary message. Throws NodeError if it is too large. */
-export const toBinaryPayload = (bytes: ByteString, { maxMessageBytes }: HttpOptions): MessagePayload => {
-  checkMessageSize(bytes.length, maxMessageBytes)
-  return { head: '', tail: binaryMark + bytes, ownId: undefined }
+export const toBinaryPayload = (bytes: ByteString, options: HttpOptions): MessagePayload =>
+  toMarkedPayload(binaryMark + bytes, options)
+
+/** Like `toBinaryPayload`, for bytes that already begin with `binaryMark`. */
+export const toMarkedPayload = (tail: MessagePayload['tail'], { maxMessageBytes }: HttpOptions): MessagePayload => {
+  checkMessageSize(tail.length - binaryMark.length, maxMessageBytes)
+  return { head: '', tail, ownId: undefined }
 }
 
 /** Parses a payload that consists of one JSON object. See `readMessage`. */

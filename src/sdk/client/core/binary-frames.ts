@@ -1,5 +1,5 @@
 // Writes and reads the binary frames of a WebSocket. docs/reference/http-api.md defines their formats.
-import { jsonEnd, repeatTags } from '../../../shared/binary-frames.js'
+import { payloadStart, repeatTags } from '../../../shared/binary-frames.js'
 import { decodeUtf8, encodeUtf8, joinBytes, toByteString } from './bytes.js'
 
 /** The JSON text of a message, or its bytes. */
@@ -10,7 +10,12 @@ export const encodeBinaryRequest = (
   json: string,
   payloads: readonly Uint8Array[],
 ): Uint8Array<ArrayBuffer> | undefined =>
-  payloads.length > 0 ? joinBytes(encodeUtf8(json) + String.fromCharCode(jsonEnd), payloads) : undefined
+  payloads.length > 0
+    ? joinBytes(
+        encodeUtf8(json),
+        payloads.flatMap((payload) => [Uint8Array.of(payloadStart), payload]),
+      )
+    : undefined
 
 export const encodeRepeat = (payload: Payload): Uint8Array<ArrayBuffer> =>
   typeof payload === 'string'

@@ -31,8 +31,8 @@ export const checkEphemeral = ({ ephemeral, key, ack, minReplicas, onError }: Pu
   if (onError && !ephemeral) throw new TypeError('onError needs ephemeral: catch the rejection instead')
 }
 
-/** The open WebSocket of the client's subscriptions. */
-interface OpenSocket {
+/** The open WebSocket of the client's subscriptions, or one that only publishes. */
+export interface OpenSocket {
   readonly server: string
   readonly exchange: Exchange
 }
@@ -48,7 +48,7 @@ const producerLength = 16
 const unstored = { id: '', replicas: 0 }
 
 /**
- * Sends ephemeral messages on the subscriptions' WebSocket, or else through an outbox of their own. On both routes, a
+ * Sends ephemeral messages as frames on an open WebSocket, or else through an outbox of their own. On both routes, a
  * message has the client's producer id and a sequence number, by which nodes drop what arrives late or twice.
  */
 export class EphemeralSender {
@@ -158,6 +158,8 @@ export class EphemeralSender {
     const sent = this.#sent.get(`${Number(first) + Number(count)}`)
     const isLoad = code === rateLimitCode || code === 'overloaded'
     if (sent && !isLoad) {
+      // The retry may go on the same socket, where the node would take it for the publish that is repeated.
+      this.#last = undefined
       this.outbox.add(this.#withKey(...sent))
       return
     }

@@ -3,8 +3,9 @@
 
 import { ApiCall, type ApiRequest } from './api-call.js'
 import { Discovery } from './discovery.js'
-import { EphemeralSender, type ReportError } from './ephemeral.js'
+import { EphemeralSender, type OpenSocket, type ReportError } from './ephemeral.js'
 import { ClosedError } from './errors.js'
+import type { Frame } from './event.js'
 import { Multiplexer, type PageState } from './multiplexer.js'
 import type { MultiplexedSubscriber } from './multiplexer-entry.js'
 import { type ClientEffect, type ClientTime, Network, type NetworkInput } from './network.js'
@@ -59,6 +60,8 @@ export class ClientMachine {
    */
   readonly #presenceOutbox: Outbox
   readonly #ephemeral: EphemeralSender
+  /** Carries the ephemeral messages of a client without subscriptions. */
+  readonly #ephemeralSocket: PublishSocket
   readonly #discovery: Discovery
   #calls: ApiCall[] = []
 
@@ -76,13 +79,16 @@ export class ClientMachine {
     const network = new Network(options, random)
     this.#network = network
     this.#tokens = new Tokens(network)
-    this.#multiplexer = new Multiplexer(network, this.#tokens, (frame, connection) =>
-      this.#ephemeral.onErrorFrame(frame, connection),
-    )
+    const onRefused = (frame: Frame, socket: OpenSocket): void => this.#ephemeral.onErrorFrame(frame, socket)
+    this.#multiplexer = new Multiplexer(network, this.#tokens, onRefused)
+    this.#ephemeralSocket = new PublishSocket(network, () => undefined, onRefused)
+    // A subscriber waits for its own WebSocket. Otherwise each client would open a second one in a reconnect storm.
+    const select: PublishSocket['select'] = (attempt, size) =>
+      this.#multiplexer.isEmpty ? this.#ephemeralSocket.select(attempt, size) : undefined
     this.#ephemeral = new EphemeralSender(
       network,
       this.#tokens,
-      new Outbox(network, this.#tokens, createId, () => {}),
+      new Outbox(network, this.#tokens, createId, () => {}, 0, { select }),
       createId,
       report,
     )
@@ -148,7 +154,7 @@ export class ClientMachine {
         const outbox = input.publish.presence ? this.#presenceOutbox : this.#outbox
         if (input.publish.options.ephemeral) {
           // A message that is already on the WebSocket leaves nothing to do in a tick.
-          const isSent = this.#ephemeral.add(input.publish, this.#multiplexer.socket)
+          const isSent = this.#ephemeral.add(input.publish, this.#selectEphemeralSocket())
           if (isSent) return
         } else outbox.add(input.publish)
         break
@@ -168,13 +174,13 @@ export class ClientMachine {
         break
       case 'check':
         this.#multiplexer.check()
-        this.#publishSocket.abort()
+        this.#abortPublishSockets()
         this.#tokens.retryMs = 0
         if (input.renewsToken) this.#tokens.requestNewer()
         break
       case 'page':
         this.#multiplexer.setPage(input.state)
-        if (input.state !== 'active') this.#publishSocket.abort()
+        if (input.state !== 'active') this.#abortPublishSockets()
         break
       case 'call':
         this.#calls.push(new ApiCall(network, this.#tokens, input.request, this.createId()))
@@ -185,12 +191,24 @@ export class ClientMachine {
     network.wakeAt = network.now.ms
   }
 
+  /** Returns the WebSocket on which an ephemeral message can go immediately, if there is one. */
+  #selectEphemeralSocket(): OpenSocket | undefined {
+    const mayUseOwn = this.#ephemeral.outbox.isEmpty && !this.#tokens.isSuspended
+    return this.#multiplexer.socket ?? (mayUseOwn ? this.#ephemeralSocket.selectUnconfirmed() : undefined)
+  }
+
+  #abortPublishSockets(): void {
+    this.#publishSocket.abort()
+    this.#ephemeralSocket.abort()
+  }
+
   #close(): void {
     for (const call of this.#calls) call.cancel()
     this.#outbox.cancel(new ClosedError())
     this.#presenceOutbox.cancel(new ClosedError())
     this.#ephemeral.outbox.cancel(new ClosedError())
     this.#publishSocket.close()
+    this.#ephemeralSocket.close()
     this.#discovery.close()
   }
 
@@ -211,6 +229,7 @@ export class ClientMachine {
     // that has just ended may have left a deadline behind.
     if (this.isIdle) network.wakeAt = Number.POSITIVE_INFINITY
     this.#publishSocket.evaluate()
+    this.#ephemeralSocket.evaluate()
     network.scheduleTimeouts()
   }
 

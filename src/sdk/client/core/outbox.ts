@@ -289,7 +289,7 @@ export class Outbox {
     private readonly onRetry: (reason: string) => void,
     private readonly lingerMs = 0,
     /** Without it, all requests go over HTTP. */
-    private readonly publishSocket?: PublishSocket,
+    private readonly publishSocket?: Pick<PublishSocket, 'select'>,
   ) {
     this.#failover = new Failover(network, tokens)
     tokens.queues.push(() => (tokens.grants.isOnRequest || tokens.tokenCall === 0 ? this.#listChannels() : []))

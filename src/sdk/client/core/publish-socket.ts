@@ -1,5 +1,6 @@
 // Chooses the WebSocket that carries a publish request, and opens one for a client that keeps publishing. A frame costs
 // the client and the node less than an HTTP request. To `Outbox`, both are requests, so it alone orders and retries them.
+import { type Frame, parseFrame, type Received } from './event.js'
 import type { Attempt, Exchange, Network } from './network.js'
 import { transportsByOption } from './options.js'
 
@@ -8,6 +9,11 @@ export const publishSocketLimits = {
   minRequests: 10,
   /** The socket is closed after this long without a request. Proxies drop idle connections after a minute. */
   idleMs: 30_000,
+  /**
+   * How many ephemeral messages may follow a request without a response of their own, and for how long. The next one is
+   * a request again. So the client notices a dead connection, and a burst becomes batches instead of being dropped.
+   */
+  unconfirmed: { maxCount: 32, maxMs: 10_000 },
   /** How long a client opens no socket after one has failed. The time doubles with each failure in a row. */
   pause: { firstMs: 1000, maxMs: 600_000 },
 }
@@ -29,6 +35,8 @@ export class PublishSocket {
   #socket: Socket | undefined
   /** The number of requests since the last pause, or since the last socket was closed. */
   #requestCount = 0
+  /** The number of ephemeral messages since the last request. */
+  #unconfirmedCount = 0
   #usedMs = 0
   /** The same on the wall clock, because the monotonic clock may be paused while a process is frozen. */
   #usedWallMs = 0
@@ -39,7 +47,18 @@ export class PublishSocket {
     private readonly network: Network,
     /** Returns the WebSocket of the subscriptions, if it can take a request. */
     private readonly findShared: () => Socket | undefined,
+    /** Handles the refusal of a message that `selectUnconfirmed` has let through. */
+    private readonly onRefused?: (frame: Frame, socket: Socket) => void,
   ) {}
+
+  /** Returns the socket for an ephemeral message that gets no response, or undefined if it must be a request. */
+  selectUnconfirmed(): Socket | undefined {
+    const { maxCount, maxMs } = publishSocketLimits.unconfirmed
+    const isRecent = Math.abs(this.network.now.wall - this.#usedWallMs) < maxMs
+    if (!this.#socket?.isOpen || !isRecent || this.#unconfirmedCount >= maxCount) return undefined
+    this.#unconfirmedCount++
+    return this.#socket
+  }
 
   /** Returns the socket for a request whose body has `size` characters, or undefined if it must go over HTTP. */
   select(attempt: Attempt, size: number): Exchange | undefined {
@@ -55,6 +74,7 @@ export class PublishSocket {
     this.#usedMs = now.ms
     this.#usedWallMs = now.wall
     this.#requestCount++
+    this.#unconfirmedCount = 0
 
     const isDue = this.#requestCount >= publishSocketLimits.minRequests && now.ms >= this.#pauseEndMs
     if (isDue && !this.#socket) this.#open(attempt)
@@ -69,9 +89,13 @@ export class PublishSocket {
       exchange.limitMs = Number.POSITIVE_INFINITY
     }
     const onFailure = (): void => this.#onFailure()
-    // Apart from responses, a node sends only the error with which it ends the socket.
-    const onFrames = (): boolean => {
-      this.#onFailure()
+    // Apart from responses, a node sends only refusals of ephemeral messages, and the error with which it ends the socket.
+    const onFrames = (texts: readonly Received[]): boolean => {
+      for (const text of texts) {
+        const frame = parseFrame(String(text))
+        if (typeof frame?.id === 'string') this.onRefused?.(frame, socket)
+        else if (this.#socket === socket) this.#onFailure()
+      }
       return false
     }
     const exchange = network.connect(

@@ -1,11 +1,11 @@
 // The parts of a binary publish request: its JSON, and the raw payloads to which that refers with the field `bytes`.
-import { jsonEnd } from '../../../shared/binary-frames.js'
-import type { ByteString } from '../../../shared/byte-string.js'
+import { ByteSlice } from '../../../core/log/record.js'
+import { payloadStart } from '../../../shared/binary-frames.js'
 import { refuse } from '../../json/fields.js'
 
-const wrongSizes = 'the fields bytes must add up to the number of bytes that follow the JSON'
+const wrongSizes = 'each field bytes must be the size of one payload after the JSON, and a zero byte must precede it'
 
-/** The payloads of a binary request, one after another. */
+/** The payloads of a binary request, each preceded by `payloadStart`. */
 export class RawPayloads {
   #at = 0
 
@@ -15,11 +15,12 @@ export class RawPayloads {
     return this.bytes.length
   }
 
-  /** Returns the next payload, which has this size. */
-  take(size: number): ByteString {
+  /** Returns a view of the next payload, which has this size, together with the byte before it. */
+  take(size: number): ByteSlice {
     const from = this.#at
-    this.#at += size
-    return this.#at <= this.bytes.length ? this.bytes.toString('latin1', from, this.#at) : refuse(wrongSizes)
+    this.#at += 1 + size
+    if (this.bytes[from] !== payloadStart || this.#at > this.bytes.length) refuse(wrongSizes)
+    return new ByteSlice(this.bytes, from, 1 + size)
   }
 
   /** Throws NodeError if bytes are left, because a message would then have been cut short. */
@@ -30,6 +31,6 @@ export class RawPayloads {
 
 /** Splits a binary request. Returns undefined if nothing ends its JSON. */
 export const splitBinaryRequest = (request: Buffer): readonly [json: Buffer, payloads: RawPayloads] | undefined => {
-  const end = request.indexOf(jsonEnd)
-  return end < 0 ? undefined : [request.subarray(0, end), new RawPayloads(request.subarray(end + 1))]
+  const end = request.indexOf(payloadStart)
+  return end < 0 ? undefined : [request.subarray(0, end), new RawPayloads(request.subarray(end))]
 }

@@ -1,5 +1,5 @@
 // Handles a publish over HTTP whose body is not JSON: the raw bytes of one message, or a binary request.
-import { binaryRequestType } from '../../../shared/binary-frames.js'
+import { binaryRequestType, payloadStart } from '../../../shared/binary-frames.js'
 import { parseJson } from '../../../shared/parse-json.js'
 import { checkQuery } from '../../http/query-parameters.js'
 import type { HttpRequest } from '../../http/request.js'
@@ -33,7 +33,7 @@ export const publishBytes = (request: HttpRequest, body: Buffer): void => {
   const isRawBody = headers['content-type'] !== binaryRequestType
   checkQuery(query, isRawBody ? rawBodyParameters : [])
   const parts = isRawBody
-    ? ([toJsonRequest(query, body.length), new RawPayloads(body)] as const)
+    ? ([toJsonRequest(query, body.length), new RawPayloads(Buffer.concat([Buffer.of(payloadStart), body]))] as const)
     : splitBinaryRequest(body)
   const [json, payloads] = parts ?? refuse('a binary request has a zero byte after its JSON')
   publish(request, new JsonReader(json, context.options), headers, publishFields, new KnownPublisher(request), payloads)

@@ -22,6 +22,7 @@ import {
   readHeaderKey,
   readMinReplicas,
   toBinaryPayload,
+  toMarkedPayload,
   toNewMessage,
 } from '../publishing.js'
 import { readTokens } from '../subscribing.js'
@@ -47,7 +48,7 @@ const readBase64 = (reader: JsonReader, { options }: PublishContext): MessagePay
 const readRawPayload = (reader: JsonReader, { options, payloads }: FieldContext): MessagePayload => {
   const size = readInteger(reader, 'bytes', { min: 0, max: Number.MAX_SAFE_INTEGER })
   if (!payloads) return refuse('bytes needs a binary request: in JSON, send base64')
-  return toBinaryPayload(payloads.take(size), options)
+  return toMarkedPayload(payloads.take(size), options)
 }
 
 const nativeReaders = { ...itemReaders, ...memberReaders }

@@ -63,6 +63,11 @@ const readRequestType = (reader: JsonReader): (typeof types)[number] => {
 
 const skipPayload = (reader: JsonReader): void => reader.skipAnyDepth()
 
+const skipBatch = (reader: JsonReader): true => {
+  skipPayload(reader)
+  return true
+}
+
 /**
  * The fields that every request frame may have. Further fields depend on the request's type. The payloads of a publish
  * are checked later, so that a message that is nested too deeply is refused without closing the socket.
@@ -74,7 +79,7 @@ export const requestFields = new Fields(
     subscription: readSubscriptionId,
     ephemeral: (reader: JsonReader) => readBoolean(reader, 'ephemeral'),
     message: skipPayload,
-    messages: skipPayload,
+    messages: skipBatch,
     state: skipPayload,
   },
   { isLenient: true },
@@ -330,11 +335,17 @@ class WebSocketProtocol extends ClientSocket<Subscriptions> implements Subscript
 
   /**
    * Publishes the messages of a frame, and responds with a `published` or an error frame with the same id. Ephemeral
-   * messages get only an error.
+   * messages get only an error, except for a batch on a publisher's socket: nothing else tells its client that the
+   * connection is alive.
    */
-  #publish(id: RequestId, data: Buffer, { ephemeral: isEphemeral = false, payloads }: FrameFields): void {
+  #publish(
+    id: RequestId,
+    data: Buffer,
+    { ephemeral: isEphemeral = false, messages: isBatch, payloads }: FrameFields,
+  ): void {
     const { node, options } = this.request.context
     const idField = encodeIdField(id)
+    const isConfirmed = !isEphemeral || (isBatch && this.isPublisher)
     if (!isEphemeral) checkReady(node)
     const bytes = data.length + (payloads?.length ?? 0)
     checkBodySize(bytes - publishTypeBytes - idField.length, options.maxBatchBytes)
@@ -344,7 +355,7 @@ class WebSocketProtocol extends ClientSocket<Subscriptions> implements Subscript
         publish(request, this.#read(data), noHeaders, publishFrameFields, this.#getPublisher(request), payloads),
       (result) => {
         if (typeof result !== 'string') this.#refuse(result, id, isEphemeral)
-        else if (!isEphemeral) this.#respond(encodeMergedFrame(`"type":"published"${idField}`, result))
+        else if (isConfirmed) this.#respond(encodeMergedFrame(`"type":"published"${idField}`, result))
         this.#closeIfDue()
       },
     )

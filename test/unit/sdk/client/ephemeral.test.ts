@@ -4,7 +4,9 @@ import { Backlog, backlogSizes } from '../../../../src/sdk/client/core/backlog.j
 import { ephemeralClientLimits } from '../../../../src/sdk/client/core/ephemeral.js'
 import { Multiplexer } from '../../../../src/sdk/client/core/multiplexer.js'
 import type { SendEffect } from '../../../../src/sdk/client/core/network.js'
+import { publishSocketLimits } from '../../../../src/sdk/client/core/publish-socket.js'
 import { Senders, senderLimits } from '../../../../src/sdk/client/core/senders.js'
+import { Tokens } from '../../../../src/sdk/client/core/tokens.js'
 import { createNetworkIo, maxUnsentBytes } from '../../../../src/sdk/client/io.js'
 import { errorFrame, messageFrame, Script } from './script.js'
 
@@ -93,6 +95,89 @@ test('the refusal of a message that is no longer remembered is reported', (t) =>
   for (let n = 0; n <= ephemeralClientLimits.maxSent; n++) script.publish('news', ephemeral)
   socket.send(errorFrame('forbidden', { id: published()[0]?.['id'] }))
   t.match(script.reports, [{ code: 'forbidden', status: 403 }])
+  t.end()
+})
+
+const { minRequests, unconfirmed } = publishSocketLimits
+
+/** Returns a client that has published often enough to have a socket of its own. */
+const openOwnSocket = (script = new Script({}, () => true)) => {
+  for (let n = 0; n < minRequests; n++) {
+    script.publish('news', ephemeral)
+    script.lastTo('publish').confirm()
+  }
+  const socket = script.lastTo('socket').open()
+  const listKinds = (): string[] => socket.sent.map((frame) => ('messages' in frame ? 'request' : 'frame'))
+  const confirm = () => socket.send({ type: 'published', id: socket.sent.at(-1)?.id, message_ids: [''], replicas: 0 })
+  return { script, socket, listKinds, confirm }
+}
+
+test('without subscriptions, a burst goes on a socket of its own: some frames, and then batches', (t) => {
+  const { script, socket, listKinds, confirm } = openOwnSocket()
+  for (let n = 0; n < unconfirmed.maxCount + 4; n++) script.publish('news', ephemeral)
+  t.strictSame(listKinds(), [...Array(unconfirmed.maxCount).fill('frame'), 'request'])
+  confirm()
+  t.match(socket.sent.at(-1), { ephemeral: true, messages: { length: 3 } })
+  socket.send({ type: 'published', id: socket.sent.at(-1)?.id, message_ids: ['', '', ''], replicas: 0 })
+  script.publish('news', ephemeral)
+  t.equal(listKinds().at(-1), 'frame')
+  t.equal(script.callsTo('publish').length, minRequests)
+  script.step({ type: 'close' })
+  t.notOk(socket.isOpen)
+  t.end()
+})
+
+test('a socket of its own must respond from time to time, and is given up if it is dead or idle', (t) => {
+  const { script, socket, listKinds } = openOwnSocket()
+  for (const ms of [unconfirmed.maxMs - 1, 1]) {
+    script.run(ms)
+    script.publish('news', ephemeral)
+  }
+  t.strictSame(listKinds(), ['frame', 'request'])
+  t.equal(script.awaitEnd(socket), ephemeralClientLimits.timeoutMs)
+
+  const idle = openOwnSocket()
+  t.equal(idle.script.awaitEnd(idle.socket), publishSocketLimits.idleMs)
+  const checked = openOwnSocket()
+  checked.script.step({ type: 'check' })
+  t.notOk(checked.socket.isOpen)
+  t.end()
+})
+
+test('a refusal on a socket of its own reaches onError, and any other error ends the socket', (t) => {
+  const { script, socket } = openOwnSocket()
+  script.publish('news', ephemeral)
+  socket.send(errorFrame('overloaded', { id: socket.sent[0]?.id }))
+  t.match(script.reports, [{ code: 'overloaded' }])
+  t.ok(socket.isOpen)
+  socket.send(errorFrame('draining'))
+  t.notOk(socket.isOpen)
+  t.end()
+})
+
+test('a socket of its own carries nothing after a sign-out', (t) => {
+  const script = new Script({ token: async () => 'unused' }, () => true)
+  script.publish('news', ephemeral)
+  script.giveToken('first')
+  script.lastTo('publish').confirm()
+  const { socket } = openOwnSocket(script)
+  script.publish('news', ephemeral)
+  const tokens = t.capture(Tokens.prototype, 'onResult', Tokens.prototype.onResult)
+  script.giveToken('first')
+  Object.assign(tokens.calls[0]?.receiver as Tokens, { isSuspended: true })
+  script.publish('news', ephemeral)
+  t.notMatch(socket.sent.at(-1), { channel: 'news', sequence: minRequests + 2 })
+  t.end()
+})
+
+test('a subscriber whose WebSocket is not open yet opens no second one', (t) => {
+  const script = new Script({}, () => true)
+  script.subscribe()
+  for (let n = 0; n < minRequests; n++) {
+    script.publish('news', ephemeral)
+    script.lastTo('publish').confirm()
+  }
+  t.equal(script.callsTo('socket').length, 1)
   t.end()
 })
 

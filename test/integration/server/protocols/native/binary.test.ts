@@ -41,7 +41,7 @@ const listen = async (t: Test, options: ConnectOptions, channels: readonly strin
 }
 
 const toBinaryRequest = (json: object, ...payloads: Buffer[]): Buffer =>
-  Buffer.concat([Buffer.from(`${JSON.stringify(json)}\0`), ...payloads])
+  Buffer.concat([Buffer.from(JSON.stringify(json)), ...payloads.flatMap((payload) => [Buffer.of(0), payload])])
 
 test('bytes of any size cross nodes unchanged, and in order with JSON, on each transport', async (t) => {
   const maxMessageBytes = 70_000
@@ -113,7 +113,10 @@ test('a raw body takes the fields of a publish from its URL', async (t) => {
   const { events } = await listen(t, { servers: [node.url] }, ['a', 'b c'])
   const query = '?channel=a&channel=b%20c&key=7&ttl=60&min_replicas=1'
   const { message_id } = await postBytes(server, query, everyByte)
-  t.match(await postBytes(server, query, everyByte), { message_id, duplicate: true })
+  t.match(await postBytes(server, query, everyByte, 'Application/Octet-Stream; charset=binary'), {
+    message_id,
+    duplicate: true,
+  })
   t.match(await postBytes(server, query, everyByte.subarray(1)), { status: 409 })
   t.match(await postBytes(server, '?channel=a&ephemeral=true', Buffer.alloc(0)), { status: 200, replicas: 0 })
   const [stored, unstored] = await events.first(2)
@@ -130,8 +133,9 @@ test('an invalid binary publish is refused, and stores nothing', async (t) => {
   t.match(await postBytes(server, '?channel=a&ttl=soon', one), refused(/ttl must be/))
   t.match(await postBytes(server, '?channel=a&ttl=1&ttl=2', one), refused(/twice/))
   t.match(await postBytes(server, '?channel=a', Buffer.alloc(1025)), refused(/at most 1024/, 413))
-  t.match(await postBytes(server, '', one, 'text/plain'), { status: 415 })
-  t.match(await postBytes(server, '?channel=a', Buffer.from('{}'), 'application/json'), refused(/unknown field/))
+  t.match(await postBytes(server, '', one, 'text/plain'), refused(/or application\/octet-stream/, 415))
+  for (const type of ['application/json', 'application/x-www-form-urlencoded'])
+    t.match(await postBytes(server, '?channel=a', Buffer.from('{}'), type), refused(/send .*octet-stream/, 415))
   const request = {
     method: 'POST',
     headers: { 'content-type': 'application/octet-stream' },
@@ -141,7 +145,10 @@ test('an invalid binary publish is refused, and stores nothing', async (t) => {
 
   const post = (body: Buffer) => postBytes(server, '', body, binaryRequestType)
   t.match(await post(Buffer.from('{}')), refused(/zero byte/))
-  for (const bytes of [0, 2]) t.match(await post(toBinaryRequest({ channel: 'a', bytes }, one)), refused(/add up/))
+  for (const bytes of [0, 2])
+    t.match(await post(toBinaryRequest({ channel: 'a', bytes }, one)), refused(/size of one payload/))
+  const unseparated = toBinaryRequest({ messages: [1, 0].map((bytes) => ({ channel: 'a', bytes })) }, Buffer.of(1, 2))
+  t.match(await post(unseparated), refused(/size of one payload/))
   const messages = [
     { channel: '', bytes: 1 },
     { channel: 'a', bytes: 1 },
@@ -249,6 +256,47 @@ for (const [kind, payload] of [
     t.equal(toHex(events.items[count]?.message), toHex(payload))
   })
 
+test('a device without a subscription sends its positions on a WebSocket, in at most 48 bytes each', async (t) => {
+  const node = await startNode(t)
+  const { events } = await listen(t, { servers: [node.url] })
+  const write = t.capture(WebSocket.prototype, 'send', WebSocket.prototype.send)
+  const device = connect({ ...unhurried, discover: false, servers: [node.url] })
+  t.teardown(() => device.close())
+  const report = async (): Promise<void> => {
+    const { length } = events.items
+    await device.publish('a', randomBytes(13), ephemeral)
+    await events.nth(length)
+  }
+  while (write.calls.length === 0) await report()
+
+  const socket = Reflect.get(write.calls[0]?.receiver as object, '_socket')
+  const { bytesWritten } = socket
+  const count = 100
+  for (let n = 0; n < count; n++) await report()
+  t.equal(write.calls.length, 1 + count)
+  compare(t, socket.bytesWritten - bytesWritten, '<=', 48 * count)
+
+  const { length } = events.items
+  await device.publish('a', { isLast: true }, ephemeral)
+  await device.close()
+  t.match(await events.nth(length), { message: { isLast: true } }, 'closing the client loses nothing')
+})
+
+test("only a publisher's WebSocket confirms ephemeral messages, and only a batch", async (t) => {
+  const server = new NodeClient(t, await startNode(t))
+  const one = { channel: 'a', message: {} }
+  for (const [query, expected] of [
+    ['?publisher=1', 2],
+    ['', 3],
+  ] as const) {
+    const socket = server.socket(query)
+    await socket.send({ type: 'publish', id: 1, ...one, ...ephemeral })
+    await socket.send({ type: 'publish', id: 2, messages: [one], ...ephemeral })
+    await socket.send({ type: 'publish', id: 3, ...one })
+    t.match(await socket.frames.nth(0), { type: 'published', id: expected })
+  }
+})
+
 test('repeats keep their channel when a client alternates, and after a long message', async (t) => {
   const { bus, events } = await listen(t, { servers: [(await startNode(t)).url] }, ['a', 'é'])
   const long = 'é'.repeat(maxRepeatedBytes / 2)
@@ -298,6 +346,6 @@ test('a repeat frame counts on from the previous ephemeral publish, and needs on
 
   const other = server.socket()
   await other.opened
-  other.ws.send(toBinaryRequest({ type: 'unsubscribe', subscription: 0 }))
+  other.ws.send(toBinaryRequest({ type: 'unsubscribe', subscription: 0 }, Buffer.alloc(0)))
   t.equal((await other.closed).code, 4400)
 })
