@@ -452,6 +452,7 @@ export class Engine {
   /** Returns the node's state, counters and gauges, for `/cluster` and the metrics. */
   status(now: Now): Status {
     const { counters, gauges, ...state } = this.#log.status(now)
+    const subscribers = (gauges.subscribers ?? 0) - this.#usage.internalSubscribers
     const { publishTimes, deliveryTimes } = this.#results
     const { keys, producers } = this.#usage.dedupQuotas
     const evicted: CounterValues = { keys_evicted: keys.evicted, producers_evicted: producers.evicted }
@@ -462,7 +463,7 @@ export class Engine {
       ...(this.#log.unready !== undefined && { unready: this.#log.unready }),
       ...state,
       counters: { ...this.#results.counters, ...evicted, ...counters },
-      gauges: { ...this.#gauges(), ...gauges },
+      gauges: { ...this.#gauges(), ...gauges, subscribers },
       times: { publish: publishTimes.data(), delivery: deliveryTimes.data() },
     }
   }

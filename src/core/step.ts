@@ -63,6 +63,8 @@ export interface Subscriber {
    * control is off.
    */
   readonly principal?: string | undefined
+  /** True for a subscriber of the node itself, whose number has a limit of its own. No quota or gauge counts it. */
+  readonly isInternal?: boolean
 }
 
 export type { Outcome } from '../shared/errors.js'

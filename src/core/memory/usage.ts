@@ -92,6 +92,8 @@ export class Usage {
   /** The quota for last values, which the first `LastValues` creates. */
   lastValues: Quota<never> | undefined
   readonly subscribers: Quota<Reclaimable>
+  /** The number of waiting subscribers that are not in `subscribers`. See `Subscriber.isInternal`. */
+  internalSubscribers = 0
   readonly byPrincipal = new UsageByPrincipal<Reclaimable>()
   /**
    * Each user's presence leases and patterns. They cause work for as long as they exist, so their number is limited.
@@ -173,7 +175,9 @@ export class Usage {
   /**
    * Returns a refusal if a limit forbids this subscriber to wait on this many channels, or undefined if it may wait.
    */
-  checkSubscriber({ principal, headBytes = 0 }: Subscriber, tenant: string, channels: number): Refusal | undefined {
+  checkSubscriber(subscriber: Subscriber, tenant: string, channels: number): Refusal | undefined {
+    const { principal, headBytes = 0, isInternal } = subscriber
+    if (isInternal) return undefined
     if (this.subscriptions.usedByPrincipal(principal) + channels > maxSubscriptionsPerPrincipal)
       return overUserQuota(
         `a user may subscribe to at most ${maxSubscriptionsPerPrincipal} channels at a node: give each user a sub`,
@@ -220,6 +224,10 @@ export class Usage {
 
   /** Charges a subscriber that starts to wait to all quotas. */
   chargeSubscriber(subscription: WaitingSubscription): void {
+    if (subscription.subscriber.isInternal) {
+      this.internalSubscribers++
+      return
+    }
     const { channels, principal } = subscription
     const tenant = channels[0]?.tenant ?? ''
     this.subscribers.add(tenant, 1, principal)
@@ -230,6 +238,10 @@ export class Usage {
 
   /** Undoes `chargeSubscriber` for a subscriber that has stopped waiting. */
   releaseSubscriber(subscription: WaitingSubscription): void {
+    if (subscription.subscriber.isInternal) {
+      this.internalSubscribers--
+      return
+    }
     const { channels, principal } = subscription
     const tenant = channels[0]?.tenant ?? ''
     this.subscribers.add(tenant, -1, principal)

@@ -2,9 +2,10 @@
 // `resolveOptions`, which either returns a complete and consistent set of options or throws an error that names the
 // option and the rule. Combinations that would open a node to everyone by accident are refused.
 
-import { parseRetentionRule } from '../../core/channels/retention-rules.js'
+import { patternName } from '../../core/channels/names.js'
+import { parseRetentionRule, RetentionRules } from '../../core/channels/retention-rules.js'
 import { computeMaxMembers } from '../../core/cluster/quorum.js'
-import { tracksOccupancy } from '../../core/options.js'
+import { coreDefaults, tracksOccupancy } from '../../core/options.js'
 import { didYouMean } from '../../shared/did-you-mean.js'
 import { refuseOption } from '../../shared/errors.js'
 import { isOrigin } from '../http/access/cors.js'
@@ -316,15 +317,24 @@ const refuseIncompleteWebhooks = (options: Options): void => {
   const { webhookUrl, webhookSecretFile, webhookChannels } = options
   const hasUrl = webhookUrl !== ''
   const hasSecret = webhookSecretFile !== ''
-  if (hasUrl !== hasSecret)
-    refuse(
-      'webhookUrl',
-      'and webhookSecretFile must be set together: give both --webhook-url and --webhook-secret-file',
-    )
+  if (hasUrl !== hasSecret) refuse('--webhook-url', 'and --webhook-secret-file must be set together')
   const postsMessages = webhookChannels.length > 0
   if (hasUrl && !postsMessages && !tracksOccupancy(options))
-    refuse('webhookUrl', 'has no effect without --track-users or --track-channels, or --webhook-channels')
-  if (postsMessages && !hasUrl) refuse('webhookChannels', 'has no effect without --webhook-url')
+    refuse('--webhook-url', 'has no effect without --track-users or --track-channels, or --webhook-channels')
+  if (postsMessages && !hasUrl) refuse('--webhook-channels', 'has no effect without --webhook-url')
+}
+
+/** Throws if all channels of a webhook's pattern are ephemeral. A pattern that also has other channels is useful. */
+const refuseEphemeralWebhooks = ({ webhookChannels, channelRetention }: Options): void => {
+  const rules = new RetentionRules({ ...coreDefaults, channelRetention })
+  for (const pattern of webhookChannels) {
+    if (rules.allOf('main', patternName(pattern)).some(({ kind }) => kind !== 'ephemeral')) continue
+    const advice = 'remove the pattern, or give its channels another rule'
+    refuse(
+      '--webhook-channels',
+      `${pattern} would post nothing, because --channel-retention makes it ephemeral: ${advice}`,
+    )
+  }
 }
 
 const jwtKeys = ['jwtSecret', 'jwtSecretFile', 'jwtKeyFile', 'jwksUrl'] as const
@@ -421,6 +431,7 @@ export const resolveOptions = (given: Partial<Options>): Options => {
   refuseOpenAccess(options)
   refuseIncompleteTls(options)
   refuseIncompleteWebhooks(options)
+  refuseEphemeralWebhooks(options)
   refuseMissingKeys(options)
   refuseIneffective(options)
   refuseContradictions(options)

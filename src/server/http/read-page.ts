@@ -9,6 +9,8 @@ export type PageQuery = Pick<Subscribe, 'tenant' | 'channels' | 'from' | 'limit'
   readonly waitMs?: number
   /** True if the page must have all messages that have been acknowledged. See `ReadBarrier`. */
   readonly needsBarrier?: boolean
+  /** See `Subscriber.isInternal`. */
+  readonly isInternal?: boolean
 }
 
 export type PageContext = Pick<PortContext, 'node' | 'workQueue'>
@@ -16,13 +18,14 @@ export type PageContext = Pick<PortContext, 'node' | 'workQueue'>
 /** Reads one page, and repeats the read if the core defers it. Rejects with NodeError if the core refuses it. */
 export const readPage = (
   { node, workQueue }: PageContext,
-  { waitMs = 0, needsBarrier = false, ...query }: PageQuery,
+  { waitMs = 0, needsBarrier = false, isInternal = false, ...query }: PageQuery,
 ): Promise<Delivery> =>
   new Promise((resolve, reject) => {
     const poll = (from: Subscribe['from']): void =>
       node.step({ type: 'subscribe', subscriber, ...query, from, waitMs, showsProvenance: true })
     const subscriber: ResultHandler = {
       needsBarrier,
+      isInternal,
       settle: (effect) => {
         if (effect.type === 'page') resolve(effect.delivery)
         if (effect.type === 'refuse') reject(new NodeError(effect.code, effect.reason, effect))

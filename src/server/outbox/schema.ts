@@ -28,6 +28,8 @@ const formatConstraint = ([name, condition]: [string, string]): string =>
     CHECK (error IS NOT NULL OR ${condition}) NOT VALID`
 
 export const outboxSchema = `-- Creates Carillon's outbox, or upgrades an existing one. It is safe to run again.
+SET client_min_messages = warning;
+
 CREATE TABLE IF NOT EXISTS outbox (
   id      bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY,
   key     uuid NOT NULL DEFAULT gen_random_uuid(),
@@ -47,4 +49,6 @@ ALTER TABLE outbox
 ${Object.entries(constraints).map(formatConstraint).join(',\n')};
 
 CREATE INDEX IF NOT EXISTS outbox_pending ON outbox (id) WHERE error IS NULL;
-CREATE INDEX IF NOT EXISTS outbox_marked ON outbox (id) WHERE error IS NOT NULL;`
+CREATE INDEX IF NOT EXISTS outbox_marked ON outbox (id) WHERE error IS NOT NULL;
+
+RESET client_min_messages;`

@@ -34,11 +34,21 @@ const formatEvent = (tenant: string, message: DeliveredMessage): ByteString => {
   return `${toByteString(fields.slice(0, -1))},${payload}}`
 }
 
+/** The result for a page that does not fit into one request. */
+interface Overflow {
+  /** How many of the page's messages fit, at least one. */
+  readonly fittingCount: number
+}
+
 /**
- * Returns a batch of the page's gap and as many of its messages as fit, but at least one. Returns undefined if the
- * page has neither. A pattern may also match the member lists of presence rooms, which are no messages.
+ * Returns a batch of the page's gap and messages, or undefined if the page has neither. A pattern may also match the
+ * member lists of presence rooms, which are no messages.
  */
-export const createBatch = (tenant: string, page: Delivery, hasPosition: boolean): MessageBatch | undefined => {
+export const createBatch = (
+  tenant: string,
+  page: Delivery,
+  hasPosition: boolean,
+): MessageBatch | Overflow | undefined => {
   const all = page.messages.filter(({ channel }) => !isPresenceName(channel))
   if (all.length === 0 && !page.gap) return undefined
 
@@ -49,13 +59,13 @@ export const createBatch = (tenant: string, page: Delivery, hasPosition: boolean
   for (const message of all) {
     const event = formatEvent(tenant, message)
     bytes += event.length + 1
-    if (bytes > webhookLimits.batchBytes && messages.length > 0) break
+    if (bytes > webhookLimits.batchBytes && messages.length > 0) return { fittingCount: page.messages.indexOf(message) }
     events.push(event)
     messages.push(message)
   }
 
   const body = Buffer.from(envelope.start + events.join(',') + envelope.end, 'latin1')
-  const cursor = messages.length < all.length ? (messages.at(-1) as DeliveredMessage).id : page.cursor
+  const { cursor } = page
   // An endpoint may drop a request whose id it has seen, and two gaps can have the same body.
   const id = `msg_${hash('sha256', `${hash('sha256', body)}${cursor}`, 'base64url')}`
   return { id, body, messages, gap, cursor }

@@ -98,6 +98,11 @@ export class MessageFeed {
     const page = await this.#read({ limit: this.#limit })
     const batch = createBatch(this.tenant, page, this.position !== undefined)
     if (!batch) return this.#advance(page.cursor)
+    // Read a shorter page, because only a page's cursor records the gap that it has reported. A message's id does not.
+    if ('fittingCount' in batch) {
+      this.#limit = batch.fittingCount
+      return this.#postPage()
+    }
 
     this.#closed.signal.throwIfAborted()
     const result = await this.#endpoint.post(batch)
@@ -118,7 +123,9 @@ export class MessageFeed {
     this.position = batch.cursor
     this.hasProgress = true
     this.#advance(batch.cursor)
-    this.#limit = Math.min(maxPageMessages, Math.max(this.#limit, 2 * batch.messages.length))
+    // The next page grows only as far as it will probably fit, so that it need not be read twice.
+    const growth = Math.min(2, webhookLimits.batchBytes / batch.body.length)
+    this.#limit = Math.min(maxPageMessages, Math.max(this.#limit, Math.floor(growth * batch.messages.length)))
     this.context.onAccepted(this.tenant, batch)
   }
 

@@ -3,9 +3,10 @@
 import { patternName } from '../../core/channels/names.js'
 import type { CounterValues } from '../../core/metric-names.js'
 import type { OccupancyTracker } from '../../core/occupancy/tracker.js'
+import type { Delivery } from '../../core/step.js'
 import { getErrorMessage } from '../../shared/error-message.js'
 import { publishChange } from '../admin/confirmation.js'
-import { type PageContext, readPage } from '../http/read-page.js'
+import { type PageContext, type PageQuery, readPage } from '../http/read-page.js'
 import { clock } from '../runtime/clock.js'
 import { FairQueue } from '../runtime/fair-queue.js'
 import { Endpoint, type EndpointConfig } from './endpoint.js'
@@ -127,12 +128,17 @@ export class MessageSender {
 
   /** Continues from the positions of the previous sender. Resolves with undefined if this node has lost its role. */
   async #beginTerm(): Promise<Term | undefined> {
-    const positions = await readPositions((query) => readPage(this.context, query))
+    const positions = await readPositions((query) => this.#read(query))
     if (!this.isSender) return undefined
 
     this.#term = { context: this.#createFeedContext(), feeds: new Map(), renewedMs: Number.NEGATIVE_INFINITY }
     for (const [tenant, position] of positions) this.#follow(this.#term, tenant, position)
     return this.#term
+  }
+
+  /** Clients that use up the node's limit on subscribers must not stop the webhooks. */
+  #read(query: PageQuery): Promise<Delivery> {
+    return readPage(this.context, { ...query, isInternal: true })
   }
 
   #createFeedContext(): FeedContext {
@@ -141,7 +147,7 @@ export class MessageSender {
     return {
       channels: [...new Set(patterns)].map(patternName),
       waitMs: this.#renewMs,
-      read: (query) => readPage(this.context, query),
+      read: (query) => this.#read(query),
       createEndpoint: () => new Endpoint(config),
       inTurn: (tenant, signal, task) => requests.run([tenant], signal, task),
       onAccepted: (tenant, batch) => this.#count(tenant, batch),

@@ -101,7 +101,10 @@ test('committed rows are published once and in order, and refused rows are marke
 test('the schema upgrades a table with invalid rows while the relay runs', async (t) => {
   const { db, node } = await prepare(t, `${firstTable}; ${insert(-1, '')} UPDATE outbox SET error = 'old'`)
   await db.query(`${insert(-1, 'presence:a')} ${outboxSchema}`)
+  const notices: unknown[] = []
+  db.on('notice', ({ message }) => notices.push(message))
   await db.query(outboxSchema)
+  t.strictSame(notices, [])
   const shop = await subscribe(t, node, { tenant: 'a/shop?' })
   await db.query(`INSERT INTO outbox (tenant, channel, message) VALUES ('a/shop?', 'inbox:orders', '{"n": 1}')`)
   await shop.arrival(1)

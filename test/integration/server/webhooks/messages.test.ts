@@ -1,7 +1,10 @@
 // Messages as webhooks, on one node. test/interop/outbox/faults.test.ts kills the sender, and backend-features.ts has
 // tenants and JetStream.
+
+import { setImmediate as nextTurn } from 'node:timers/promises'
 import tap, { type Test, test } from 'tap'
 import { webhookLimits } from '../../../../src/core/occupancy/webhook-feed.js'
+import type { Effect } from '../../../../src/core/step.js'
 import { signToken } from '../../../../src/index.js'
 import { connect } from '../../../../src/sdk/client/index.js'
 import { resolveOptions } from '../../../../src/server/config/validate.js'
@@ -241,6 +244,56 @@ test('an embedded node posts messages', async (t) => {
 })
 
 test('the patterns need a URL', (t) => {
-  t.throws(() => resolveOptions({ webhookChannels: ['a'] }), /has no effect without --webhook-url/)
+  t.throws(() => resolveOptions({ webhookChannels: ['a'] }), /^--webhook-channels has no effect without --webhook-url/)
   t.end()
+})
+
+test('a pattern needs a channel that is not ephemeral', (t) => {
+  const channelRetention = ['pos:log=10', 'pos:*=ephemeral:5s']
+  const resolve = (...webhookChannels: string[]) =>
+    resolveOptions({ webhookUrl: 'http://127.0.0.1/', webhookSecretFile: 'secret', webhookChannels, channelRetention })
+  for (const pattern of ['pos:1', 'pos:north:*']) t.throws(() => resolve('inbox:*', pattern), /would post nothing/)
+  t.doesNotThrow(() => resolve('*', 'pos:*', 'pos:log'))
+  t.end()
+})
+
+test('a node that is full of subscribers posts messages, and does not count its feed', async (t) => {
+  const { endpoint, node, bus, reports } = await prepare(t, { limits: { core: { maxSubscribers: 10 } } })
+  await bus.publish('inbox:a', { n: 1 })
+  await endpoint.receives(1)
+  await until('the feed waits', () => node.status().counters.webhook_messages === 1)
+  t.match(node.status().gauges, { subscribers: 0, subscriptions: 0 })
+
+  // The feed does not wait while it posts, so the clients can take all places meanwhile.
+  const response = Promise.withResolvers<number>()
+  endpoint.respond = () => response.promise
+  await bus.publish('inbox:a', { n: 2 })
+  await until('the request has arrived', () => endpoint.bodies.length === 2)
+  const effects: Effect[] = []
+  const subscriber = () => ({ settle: (effect: Effect) => void effects.push(effect) })
+  const request = { tenant: 'main', channels: ['a'], from: 'now', limit: 1, waitMs: 3_600_000 } as const
+  for (const _ of numbers(20)) node.step({ type: 'subscribe', subscriber: subscriber(), ...request })
+  await until('the node is full', () => effects.some(({ type }) => type === 'refuse'))
+  response.resolve(204)
+  await until('it is accepted', () => node.status().counters.webhook_messages === 2)
+  await nextTurn()
+  await bus.publish('inbox:a', { n: 3 })
+  await endpoint.receives(3)
+  t.notOk(reports.some(({ event }) => event === 'webhook_failed'))
+})
+
+test('one loss is one gap, although the older messages of another channel fill several batches', async (t) => {
+  const { endpoint, bus } = await prepare(t, { channelRetention: ['inbox:short=1'] })
+  await bus.publish('inbox:a', { n: 0 })
+  await endpoint.receives(0)
+  const response = Promise.withResolvers<number>()
+  endpoint.respond = () => response.promise
+  await bus.publish('inbox:a', { n: -1 })
+  await until('the request has arrived', () => endpoint.bodies.length === 2)
+  await Promise.all(numbers(900).map((n) => bus.publish('inbox:a', { n, text: 'x'.repeat(200) })))
+  for (const n of [-2, 901]) await bus.publish('inbox:short', { n })
+  response.resolve(204)
+  await endpoint.receives(901)
+  t.strictSame(endpoint.seenIn(), ['no_position', 0, -1, 'evicted', ...numbers(901)])
+  compare(t, Math.max(...endpoint.bodies.map(({ length }) => length)), '<=', webhookLimits.batchBytes)
 })

@@ -4,7 +4,9 @@ import { joinNames, patternName } from '../../../../src/core/channels/names.js'
 import { toMarkers } from '../../../../src/core/channels/purges.js'
 import { tickLimits } from '../../../../src/core/ephemeral/adaptive-tick.js'
 import { ephemeralLimits } from '../../../../src/core/ephemeral/limits.js'
+import { NewestValues } from '../../../../src/core/ephemeral/newest-values.js'
 import { valuesCursorLimits } from '../../../../src/core/ephemeral/values-cursor.js'
+import { coreDefaults } from '../../../../src/core/options.js'
 import type { EphemeralMessage } from '../../../../src/core/peer-messages.js'
 import type { Delivery, From, Subscribe, Subscriber } from '../../../../src/core/step.js'
 import { findValuesCursor, parseFrom } from '../../../../src/server/http/start-position.js'
@@ -245,6 +247,49 @@ test('a push subscription goes live with its last page, and gets no older messag
     return 'delivery' in effect && effect.subscribers.includes(poll.subscriber) ? textsOf(effect.delivery) : []
   })
   t.strictSame(seen, [2, 'subscribed', 3])
+  t.end()
+})
+
+test('a push subscription stays behind between two pages, and gets no message that a later page has replaced', (t) => {
+  const node = new Node()
+  makeBusy((input) => node.step(input))
+  for (const sender of ['ann', 'bob']) node.send('a', sender, sender)
+  const { poll, next } = node.read(['a'], '', { isPush: true, limit: 1 })
+  t.notOk(node.effects.some(({ type }) => type === 'subscribed'))
+  for (const text of ['ann 2', 'ann 3']) node.send('a', text, 'ann')
+  node.poll(last, ['a'], { subscriber: Object.assign(poll.subscriber, { valuesCursor: next }), isPush: true })
+  node.pass(tickLimits.maxMs)
+  const seen = node.effects.flatMap((effect) => ('delivery' in effect ? textsOf(effect.delivery) : []))
+  t.strictSame(seen, ['ann', 'bob', 'ann 3'])
+  t.end()
+})
+
+test('no value comes before the last stored message', (t) => {
+  const node = new Node()
+  node.send('a', 'value')
+  node.publish([message('a', 1), message('a', 2)])
+  t.strictSame(node.read(['a'], '', { from: 'earliest', bytes: 1 }).poll.texts, [1])
+  t.end()
+})
+
+test('a node whose values have all expired leaves the cursors', (t) => {
+  const node = new Node()
+  const origins = Array.from({ length: 2 * valuesCursorLimits.maxForeign }, (_, n) => `gone_${n.toString(36)}`)
+  for (const origin of origins) node.receive(origin, { origin, ttlMs: 100 })
+  const { next } = node.read()
+  node.pass(2000)
+  node.receive('new', {})
+  t.equal(node.read(['a'], next).next.split('~').length - 1, valuesCursorLimits.maxForeign + 1)
+  t.end()
+})
+
+test('an old purge does not cover a value that is on its way', (t) => {
+  const values = new NewestValues(coreDefaults, { nowMs: 60_000, work: 0 })
+  values.erase('main', 'a', 0)
+  const [published] = toEphemeralInput(message('a', 1)).messages
+  const received = { ...published, principal: '', origin: 'node_A', serial: 1, ageMs: 1 } as EphemeralMessage
+  values.add({ message: received, from: undefined, acceptedMs: 59_999, order: 1 })
+  compare(t, values.bytes, '>', 0)
   t.end()
 })
 

@@ -70,5 +70,7 @@ test('no repeat follows a dropped frame, a request, or a frame on another socket
   t.notOk(send(first).bytes)
   t.notOk(send(second).bytes)
   t.ok(send(second).bytes)
+  sender.onErrorFrame({ id: '0', error: { code: 'forbidden', message: '' } }, second)
+  t.notOk(send(second).bytes, 'nor the retry of a refused message')
   t.end()
 })

@@ -1,5 +1,6 @@
 // What the client port makes of a publish that is ephemeral: its sender, its number and its time to live.
 import { test } from 'tap'
+import { joinNames } from '../../../../src/core/channels/names.js'
 import { ephemeralLimits } from '../../../../src/core/ephemeral/limits.js'
 import type { NewMessage } from '../../../../src/core/log/record.js'
 import { EphemeralPublishes } from '../../../../src/server/http/ephemeral-publishes.js'
@@ -30,6 +31,13 @@ test('a key is accepted only under a rule, and a producer counts only if the cli
   t.equal(convert(numbered, true)?.sequence, 7)
   t.equal(convert(numbered)?.producer, convert({})?.producer)
   t.not(convert(numbered, true, 'ann')?.producer, convert(numbered, true, 'bob')?.producer)
+  t.end()
+})
+
+test('a mix of both kinds of channel is refused, and so is a number of replicas', (t) => {
+  t.throws(() => convert({ channel: joinNames(['pos:1', 'pos:log']) }), /only some of these channels/)
+  const source = { isEphemeral: true, connection, memoryPrincipal: undefined }
+  t.throws(() => createProcess().convert([], 2, source), /leave out min_replicas/)
   t.end()
 })
 
