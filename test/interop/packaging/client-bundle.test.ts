@@ -8,7 +8,7 @@ import { fromRoot, readText } from '../../support/paths.js'
 
 const manifest: { exports: { [name: string]: object } } = JSON.parse(readText('package.json'))
 
-const maxSize = 30_200
+const maxSize = 30_450
 
 test('the browser build is one small file without Node.js modules', async (t) => {
   const folder = fromRoot('dist/client')

@@ -18,7 +18,7 @@ export const ephemeralMutants: Mutants = {
   /** A page of values moves its reader's cursor past them. */
   valuesCursorAdvances: {
     file: 'core/ephemeral/newest-values.ts',
-    edits: [['cursor.advance(page.keys())', '(hasMore ? cursor.advance(page.keys()) : cursor)']],
+    edits: [['cursor.advance(visited)', '(hasMore ? cursor.advance(visited) : cursor)']],
     caughtBy: ['ephemeral', 1, 'ephemeral repeated'],
   },
   /** A node drops a message that is repeated, or was overtaken by a later one of its sender. */

@@ -8,6 +8,7 @@ import type { Effect } from '../../../../src/core/step.js'
 import { signToken } from '../../../../src/index.js'
 import { connect } from '../../../../src/sdk/client/index.js'
 import { resolveOptions } from '../../../../src/server/config/validate.js'
+import type { ResultHandler } from '../../../../src/server/http/node-handle.js'
 import type { NodeRuntime } from '../../../../src/server/node/node.js'
 import { senderLimits } from '../../../../src/server/webhooks/message-sender.js'
 import type { Report } from '../../../../src/shared/report.js'
@@ -270,7 +271,7 @@ test('a node that is full of subscribers posts messages, and does not count its 
   await bus.publish('inbox:a', { n: 2 })
   await until('the request has arrived', () => endpoint.bodies.length === 2)
   const effects: Effect[] = []
-  const subscriber = () => ({ settle: (effect: Effect) => void effects.push(effect) })
+  const subscriber = (): ResultHandler => ({ settle: (effect: Effect) => void effects.push(effect) })
   const request = { tenant: 'main', channels: ['a'], from: 'now', limit: 1, waitMs: 3_600_000 } as const
   for (const _ of numbers(20)) node.step({ type: 'subscribe', subscriber: subscriber(), ...request })
   await until('the node is full', () => effects.some(({ type }) => type === 'refuse'))
