@@ -168,6 +168,11 @@ export class FrameReader implements ConnectionHandler {
   /** The size in bytes of the message that the listener is still handling. Undefined if there is none. */
   #busyBytes: number | undefined
   #link: WebSocketLink | undefined
+  /**
+   * True while the `ws` library has input that it has not reported as a message or a control frame. That stays so after
+   * an invalid frame, whose error it reports only later. No further frame may be handled then (RFC 6455, section 7.1.7).
+   */
+  #hasUnreportedInput = false
   #preview: MessagePreview | undefined
 
   constructor(
@@ -221,6 +226,10 @@ export class FrameReader implements ConnectionHandler {
       // a close frame, which must be the last frame on the socket.
       ws.on('error', () => this.listener.pushConnection.close())
       ws.on('pong', (payload) => this.listener.onPong(payload))
+      const onReported = (): void => {
+        this.#hasUnreportedInput = false
+      }
+      ws.on('message', onReported).on('ping', onReported).on('pong', onReported)
     })
     return link
   }
@@ -270,10 +279,10 @@ export class FrameReader implements ConnectionHandler {
 
   /**
    * Consumes at most one frame, and returns the index of the remaining input. Simple frames are parsed directly, unless
-   * the `ws` library is in the middle of a message, or is closing the socket.
+   * the `ws` library is in the middle of a message, has met an invalid frame, or is closing the socket.
    */
   read(bytes: Buffer, at: number, size: number): number {
-    const isBetweenMessages = !this.#link || (this.#head.length === 0 && !this.#isFragmented && this.isOpen)
+    const isBetweenMessages = !this.#link || (!this.#hasUnreportedInput && !this.#isFragmented && this.isOpen)
     const plainBytes = isBetweenMessages ? this.#readPlain(bytes.subarray(at, size)) : undefined
     const end = plainBytes === undefined ? this.#feed(bytes, at, size) : at + plainBytes
     this.charge()
@@ -322,6 +331,7 @@ export class FrameReader implements ConnectionHandler {
 
     const part = Buffer.from(bytes.subarray(at, end))
     if (isFrameStart) this.#hideCompression(part)
+    this.#hasUnreportedInput = true
     this.#openLink().emit('data', part)
     if (this.#preview?.text.length === previewBytes) void this.#showPreview(this.#preview)
     return end

@@ -4,12 +4,16 @@ import { type ServerOptions, WebSocketServer } from 'ws'
 import { NodeError } from '../../../shared/errors.js'
 import { refuse } from '../../json/fields.js'
 import { isSameOrigin } from '../access/cors.js'
+import { ErrorWithHeaders } from '../errors.js'
 import type { HttpOptions } from '../limits.js'
 import type { HttpRequest } from '../request.js'
 import { type Agreement, negotiateCompression } from './extensions.js'
 
 /** How long the node waits for a client to respond to a close frame, before it destroys the socket. */
 const closeMs = 2000
+
+/** The only version of the protocol. Its drafts name a page's origin in another header, which is not checked. */
+const supportedVersion = '13'
 
 /**
  * Creates the object with which the `ws` library parses frames. Its own compression is turned off, because it keeps
@@ -58,8 +62,12 @@ export const checkUpgrade = (request: HttpRequest): void => {
     throw new NodeError('upgrade_required', 'this path accepts only WebSocket connections')
   checkOrigin(request)
   const { 'sec-websocket-key': key = '', 'sec-websocket-version': version } = request.headers
+  if (version !== supportedVersion) {
+    // The response must list the supported versions (RFC 6455, section 4.4).
+    const headers = ['Sec-WebSocket-Version', supportedVersion]
+    throw new ErrorWithHeaders('bad_request', `Sec-WebSocket-Version must be ${supportedVersion}`, headers)
+  }
   if (!/^[+/\dA-Za-z]{22}==$/.test(key)) refuse('Missing or invalid Sec-WebSocket-Key header')
-  if (version !== '13' && version !== '8') refuse('Missing or invalid Sec-WebSocket-Version header')
 }
 
 /** Returns the first of these subprotocols that the client offers, if any. */

@@ -94,3 +94,16 @@ test('a WebSocket may be one protocol of a list', async (t) => {
     await until('it is subscribed', () => connection.rest.includes('"subscribed"'))
   }
 })
+
+test('a WebSocket of another version is refused with the supported one', async (t) => {
+  const server = new NodeClient(t, await startNode(t))
+  for (const path of ['/main/bus/socket', '/main/connection/websocket'])
+    for (const version of [8, 99]) {
+      const connection = await RawConnection.open(server.port)
+      t.teardown(() => connection.close())
+      const key = [`Sec-WebSocket-Version: ${version}`, 'Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==']
+      connection.write(get(path, ['Connection: Upgrade', 'Upgrade: websocket', ...key]))
+      const { status, headers } = await connection.reply()
+      t.strictSame([status, headers.get('sec-websocket-version')], [400, '13'], `${path}, version ${version}`)
+    }
+})

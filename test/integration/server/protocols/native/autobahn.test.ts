@@ -6,7 +6,7 @@ import { test } from 'tap'
 import { compressedRsv, deflated } from '../../../../support/inflater.js'
 import { NodeClient } from '../../../../support/node-client.js'
 import { closing, frame, RawSocket } from '../../../../support/raw-socket.js'
-import { startNode } from '../../../../support/test-nodes.js'
+import { poll, publish, startNode } from '../../../../support/test-nodes.js'
 
 const start = '{"type":"publish","id":1,"channel":"a","message":{"t":"'
 const end = '"}}'
@@ -235,6 +235,18 @@ for (const [title, cases] of Object.entries({ framing, fragments, utf8, closes, 
     }
   })
 }
+
+test('a publish behind an invalid frame is not stored', async (t) => {
+  const node = await startNode(t)
+  const server = new NodeClient(t, node)
+  for (const invalid of [frame(0, 'x'), frame(3), frame(1, Buffer.of(0xff))]) {
+    const socket = new RawSocket(server.port)
+    await socket.write(Buffer.concat([invalid, text])).closed
+  }
+  await publish(node, 'a', { isValid: true })
+  const { messages } = await poll(node, { channels: ['a'], cursor: 'earliest' })
+  t.equal(messages.length, 1)
+})
 
 const check = async (
   t: { strictSame(found: unknown, wanted: unknown, message: string): void },
