@@ -42,7 +42,7 @@ export const maxSilentRefusals = 3
  *    be reopened instead.
  * 3. If a transport fails to open without any response from a node, the next transport is tried at the same server. If
  *    the failure was a timeout, the client first backs off, as before a retry.
- * 4. A transport on which connections open, but repeatedly end without progress, is given up too.
+ * 4. A transport on which connections open, but repeatedly time out or end without progress, is given up too.
  * 5. If the subscriptions do not fit into one HTTP request, they take turns in short polls.
  */
 export class Multiplexer {
@@ -545,19 +545,22 @@ export class Multiplexer {
 
   /** Handles a failed connection. If it has never worked, the next transport may be tried at the same server. */
   #onFailure(connection: MultiplexedConnection, failure: Failure): void {
-    const { transport, entries, exchange } = connection
-    if (transport !== 'ws' && entries.size > 1 && mayBeTooLarge(failure, exchange.size)) {
+    const { transport, entries, exchange, server } = connection
+    const isTooLarge = transport !== 'ws' && mayBeTooLarge(failure, exchange.size)
+    if (isTooLarge && entries.size > 1) {
       this.#transport.split(entries.size)
-      this.#disconnect(connection.server)
+      this.#disconnect(server)
       return
     }
 
-    // On a slow link, a WebSocket may only need more time for a large frame. `#failOver` grants that, up to a limit.
-    const isTimeoutShort = this.network.timeoutMultiplier < multiplexerLimits.maxTimeoutMultiplier
-    const mayBeSlow = failure.isTimeout && transport === 'ws' && isTimeoutShort
-    if (connection.isLive && !mayBeSlow) this.#transport.recordEnd(connection.hasStalled, failure)
+    // A proxy's 403 is not final. So a subscription that is too large by itself must let the others have their turns.
+    const mayBlockOthers = isTooLarge && !failure.isRefusal && this.#entries.size > 1
+    const { now, options } = this.network
+    if (mayBlockOthers) for (const entry of entries.values()) entry.retryMs = now.ms + options.backoff.maxMs
+
+    if (connection.isLive) this.#transport.recordEnd(connection.hasStalled, failure)
     if (!connection.isLive && this.#transport.fallBack(failure)) {
-      this.#disconnect(connection.server)
+      this.#disconnect(server)
       // Back off before trying the next transport after a timeout, because the cause may be an overloaded node rather
       // than a proxy that blocks the transport.
       if (failure.isTimeout) this.#failover.backOff(this.network.reserveRetry())
@@ -607,8 +610,8 @@ export class Multiplexer {
 
   /**
    * Ends the subscriptions that caused the node to refuse the whole connection. If the request was malformed or
-   * a frame too large, one of the new (never accepted) subscriptions is at fault. To find it, the client halves the number of
-   * new subscriptions per request until only one is left.
+   * a frame too large, one of the new (never accepted) subscriptions is at fault. To find it, the client halves the
+   * number of new subscriptions per request until only one is left.
    */
   #endRefused(carried: readonly MultiplexerEntry[], refusal: RefusedError): void {
     const isAboutRequest = [400, 413].includes(refusal.status)

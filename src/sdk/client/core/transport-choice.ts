@@ -63,12 +63,14 @@ export class TransportChoice {
   }
 
   /**
-   * Handles a request for `count` subscriptions that was too large. The client changes to polls for half as many.
-   * Several SSE connections would use up the six that a browser allows.
+   * Handles a request for `count` subscriptions that may have been too large. The client changes to polls, because
+   * several SSE connections would use up the six that a browser allows. The first poll still has all subscriptions,
+   * because a firewall may have refused SSE as such. After that, each refusal halves their number.
    */
   split(count: number): void {
     const level = transportsByOption[this.network.options.transport].indexOf('poll')
-    this.#choice = { ...this.#choice, level, maxPerPoll: Math.floor(count / 2) }
+    const maxPerPoll = this.current === 'poll' ? Math.floor(count / 2) : this.maxPerPoll
+    this.#choice = { ...this.#choice, level, maxPerPoll }
   }
 
   /** Makes the client try all subscriptions together again, because one that was too large has ended. */
@@ -109,14 +111,18 @@ export class TransportChoice {
    * Handles the failure of a connection that had opened. `hasStalled` is true if a subscription has made no progress on
    * it. A proxy or a browser may fail at the same message each time, such as at a compressed one. So after `maxStalls`,
    * the client does without compression, and then tries the next transport.
+   *
+   * Timeouts take much longer, so a WebSocket is given up as soon as an extended timeout has expired too. Either a proxy
+   * swallows its frames, or a frame is too large for a slow link. The other transports notice each part that arrives.
    */
-  recordEnd(hasStalled: boolean, { isFromNode, reason }: Failure): void {
+  recordEnd(hasStalled: boolean, { isFromNode, isTimeout, reason }: Failure): void {
     const { current } = this
     if (isFromNode || current === 'poll') return
     this.#stalls = hasStalled ? this.#stalls + 1 : 0
-    if (this.#stalls < maxStalls) return
+    const isSilent = isTimeout && current === 'ws' && this.network.timeoutMultiplier > 1
+    if (this.#stalls < maxStalls && !isSilent) return
 
-    const dropsCompression = current === 'ws' && this.allowsCompression
+    const dropsCompression = current === 'ws' && this.allowsCompression && !isSilent
     const level = this.#choice.level + (dropsCompression ? 0 : 1)
     this.#choice = { ...this.#choice, level, allowsCompression: false }
     this.#working = this.#choice

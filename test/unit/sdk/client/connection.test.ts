@@ -61,22 +61,27 @@ test('a better transport is retried at growing intervals until it has worked', (
 })
 
 test('the timeout of a socket grows up to a limit when it expires, and heartbeats shrink it again', (t) => {
-  const script = new Script({ transport: 'ws', idleTimeoutMs: 1000 })
+  const script = new Script({ idleTimeoutMs: 1000 })
   script.subscribe()
+  // Timeouts make the client fall back to SSE, which gets no heartbeat here, until it tries a socket again.
+  const awaitSocket = (): void => {
+    for (script.awaitRetry(); script.last.route !== 'socket'; script.awaitRetry()) {
+      const call = script.last.accept()
+      for (script.run(500); call.isOpen; script.run(500)) call.send()
+    }
+  }
   const measureLimit = (...frames: readonly object[]): number => {
-    script.awaitRetry()
+    awaitSocket()
     script.last.open().send(...frames)
     return script.awaitEnd(script.last.accept()) / 1000
   }
-  script.awaitEnd()
-  script.awaitRetry()
   script.last.accept().fail()
   t.strictSame(
     [1, 2, 3, 4, 5, 6].map(() => measureLimit()),
     [1, 2, 4, 8, 16, 16],
   )
   t.equal(measureLimit(heartbeat), 8)
-  script.awaitRetry()
+  awaitSocket()
   t.equal(script.awaitEnd(script.last.accept().send(heartbeat)), 8000, 'also on a connection that is already working')
   t.end()
 })

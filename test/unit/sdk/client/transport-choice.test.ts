@@ -63,6 +63,20 @@ test('the client returns to compression, and later each time that it stalls agai
   t.end()
 })
 
+test('a WebSocket is given up at its second timeout in a row, whatever it has let through at first', (t) => {
+  for (const frames of [[], [caughtUp(0)]]) {
+    const script = new Script({ servers: [a] })
+    script.subscribe('news', { backlog: new Backlog('c0', 1000) })
+    for (let i = 0; i < 2; i++) {
+      script.awaitEnd(script.last.accept().send(...frames))
+      script.awaitRetry()
+    }
+    t.strictSame(script.calls.map(nameOf), ['socket', 'socket', 'events'])
+    t.match(script.reports, [{ code: 'transport_failed', message: /no response within 80 s\): trying sse/ }])
+  }
+  t.end()
+})
+
 test('status 403 is about the size only if it comes from a proxy, and the request is not small', (t) => {
   t.ok(mayBeTooLarge({ status: 403 }, maxSmallRequestSize + 1))
   t.notOk(mayBeTooLarge({ status: 403 }, maxSmallRequestSize))
@@ -73,7 +87,7 @@ test('status 403 is about the size only if it comes from a proxy, and the reques
 test('subscriptions that do not fit into one request take turns in short polls', (t) => {
   const script = new Script({ transport: 'sse' })
   const all = script.together(() => [...'1234'].map((name) => script.subscribe(name)))
-  script.last.reply(errorReply(413, 'too_large'))
+  for (const route of ['events', 'poll']) script.lastTo(route).reply(errorReply(413, 'too_large'))
   const polls = [1, 2, 3, 4].map(() => script.last.accept())
   t.strictSame(
     polls.map(({ channels, body }) => `${channels.join('')} ${body.timeout * 1000}`),
@@ -89,7 +103,7 @@ test('subscriptions that do not fit into one request take turns in short polls',
 test('a subscription that is too large by itself ends alone, and the others share a connection again', (t) => {
   const script = new Script({ transport: 'sse' })
   const all = script.together(() => [...'12X4'].map((name) => script.subscribe(name)))
-  for (let i = 0; i < 8; i++) {
+  for (let i = 0; i < 9; i++) {
     const { last } = script
     if (last.channels.includes('X')) last.reply(errorReply(413, 'too_large'))
     else last.accept()
@@ -99,5 +113,32 @@ test('a subscription that is too large by itself ends alone, and the others shar
     ['connected', 'connected', 'ended', 'connected'],
   )
   t.strictSame([script.last.route, script.last.channels.toSorted()], ['events', [...'124']])
+  t.end()
+})
+
+const blocked = { status: 403, text: '<h1>Blocked</h1>' }
+const longName = 'X'.repeat(maxSmallRequestSize)
+
+test('subscriptions take no turns behind a firewall that refuses only SSE', (t) => {
+  const script = new Script({ transport: 'sse' })
+  script.together(() => ['1', longName].map((name) => script.subscribe(name)))
+  script.last.reply(blocked)
+  t.strictSame([script.last.route, script.last.channels], ['poll', ['1', longName]])
+  t.end()
+})
+
+test('a subscription that a firewall refuses by itself keeps waiting, and does not block the others', (t) => {
+  const script = new Script({ servers: [a], transport: 'poll' })
+  const all = script.together(() => [longName, '2', '3'].map((name) => script.subscribe(name)))
+  for (let i = 0; i < 20; i++) {
+    script.awaitRetry()
+    const { last } = script
+    if (last.channels.includes(longName)) last.reply(blocked)
+    else last.accept()
+  }
+  t.strictSame(
+    all.map(({ types }) => new Set(types())),
+    [new Set(['waiting']), new Set(['waiting', 'connected']), new Set(['waiting', 'connected'])],
+  )
   t.end()
 })
