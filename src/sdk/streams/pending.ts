@@ -34,6 +34,19 @@ const encode = (kind: PendingChunk['kind'], text: string, isLastPart: boolean): 
   return JSON.stringify(fragment)
 }
 
+const countBytes = (json: string): number => new TextEncoder().encode(json).length
+
+/** Returns the length of a prefix of a chunk whose element has at most `maxBytes`, which must suffice for a few characters. */
+const fitPrefix = ({ kind, text }: PendingChunk, maxBytes: number): number => {
+  let length = Math.min(text.length, maxBytes)
+  for (;;) {
+    length = findSplit(text, length)
+    const bytes = countBytes(encode(kind, text.slice(0, length), false))
+    if (bytes <= maxBytes) return length
+    length = Math.floor((length * maxBytes) / bytes)
+  }
+}
+
 export class PendingChunks {
   /** The total length of the chunks, in UTF-16 code units. */
   size = 0
@@ -65,26 +78,34 @@ export class PendingChunks {
   }
 
   /**
-   * Removes the oldest chunks up to a total length of `maxSize`, and returns them as the elements of a JSON array. A
-   * chunk that is longer than `maxSize` is split between characters.
+   * Removes the oldest chunks, and returns them as the elements of a JSON array, with at most `maxBytes` in UTF-8. A
+   * chunk that is larger than that is split between characters.
    */
-  dequeue(maxSize: number): string {
+  dequeue(maxBytes: number): string {
     const elements: string[] = []
-    let room = maxSize
+    let room = maxBytes
     for (const pending of [...this.#chunks]) {
       const { text } = pending
-      const hasRoom = text.length <= room
+      const whole = text.length <= room ? encode(pending.kind, text, true) : undefined
+      const bytes = whole === undefined ? Number.POSITIVE_INFINITY : countBytes(whole)
+      const hasRoom = bytes <= room
       if (!hasRoom && elements.length > 0) break
       if (!hasRoom && pending.kind === 'object') pending.kind = 'fragments'
+      if (whole === undefined || !hasRoom) return this.#dequeuePrefix(pending, room)
 
-      const length = hasRoom ? text.length : findSplit(text, room)
-      elements.push(encode(pending.kind, text.slice(0, length), hasRoom))
-      room -= length
-      this.size -= length
-      pending.text = text.slice(length)
-      if (!hasRoom) break
+      elements.push(whole)
+      room -= bytes + ','.length
+      this.size -= text.length
       this.#chunks.shift()
     }
     return elements.join()
+  }
+
+  /** Removes the start of a chunk that is too large for one message, and returns it as an element. */
+  #dequeuePrefix(pending: PendingChunk, maxBytes: number): string {
+    const part = pending.text.slice(0, fitPrefix(pending, maxBytes))
+    pending.text = pending.text.slice(part.length)
+    this.size -= part.length
+    return encode(pending.kind, part, false)
   }
 }

@@ -26,10 +26,11 @@ export interface StreamWriter<Item extends Chunk = Chunk> extends WritableStream
 
 export const writerLimits = {
   /**
-   * The most text in one message, in UTF-16 code units. A write waits while this much is unsent. At this size, the
-   * client's publish queue has room for 5,000 streams with `maxUnconfirmed` full messages each.
+   * The most bytes of JSON for the chunks of one message. A write waits while this many characters are unsent. A message
+   * cannot be split once it has its number, so its request must pass the 8 KiB that some firewalls allow. The client's
+   * publish queue has room for 5,000 streams with `maxUnconfirmed` full messages each.
    */
-  messageSize: 8192,
+  messageSize: 7000,
   /** The most messages of one stream that await their confirmation. Further chunks are merged meanwhile. */
   maxUnconfirmed: 2,
   /** A writer that has sent nothing for this long sends a message without chunks, to show that it is alive. */
@@ -172,8 +173,13 @@ class Sink implements Writer {
   /** Publishes the next message, with as many pending chunks as fit. Without chunks and `end`, it is a heartbeat. */
   #send(end?: StreamMessage['end']): void {
     if (this.#hasEnded) return
+    const { messageSize } = writerLimits
     const seq = this.#seq++
-    this.#publish(seq, this.#pending.dequeue(writerLimits.messageSize), end)
+    const chunks = this.#pending.dequeue(messageSize)
+    // The chunks of finished writes may need several messages, and precede the end. Those of a waiting write do not.
+    const isEndDelayed = end !== undefined && this.#pending.size > 0 && this.#pending.size < messageSize
+    this.#publish(seq, chunks, isEndDelayed ? undefined : end)
+    if (isEndDelayed) this.#send(end)
   }
 
   /** Publishes one message. `chunks` has the elements of a JSON array, and may be empty. */

@@ -61,3 +61,11 @@ test('nothing is lost, repeated or reordered, and no subscription ends', async (
   t.notOk([...statuses.values()].includes('ended'))
   t.ok(proxy.counts.tooLarge > 0 && proxy.counts.unlucky > 0, JSON.stringify(proxy.counts))
 })
+
+test("Python's streams pass a firewall that allows 8 KiB", async (t) => {
+  const proxy = await UnrulyProxy.start(t, (await startNode(t)).url, { maxBodyBytes: 8192 })
+  const python = startScript(t, 'streams_behind_proxy.py', [], { SERVERS: proxy.url })
+  await python.says(1)
+  t.strictSame(python.lines, [30])
+  t.ok(proxy.counts.tooLarge > 0)
+})

@@ -58,7 +58,7 @@ def part(seq, *chunks, writer='a', **fields):
 @contextlib.contextmanager
 def requests(before=lambda batch: None):
     """Records the batches that writers publish. `before` can delay or refuse each one."""
-    batches, original = [], carillon.Client.publish_batch
+    batches, original = [], carillon.Client._publish_batch
 
     def publish_batch(client, batch, *args, **options):
         if threading.current_thread().name == 'carillon-streams':
@@ -66,7 +66,7 @@ def requests(before=lambda batch: None):
             before(batches[-1])
         return original(client, batch, *args, **options)
 
-    with mock.patch.object(carillon.Client, 'publish_batch', publish_batch):
+    with mock.patch.object(carillon.Client, '_publish_batch', publish_batch):
         yield batches
 
 
@@ -99,8 +99,9 @@ class Writing(unittest.TestCase):
             for invalid in None, b'bytes', ['list']:
                 self.assertRaises(TypeError, stream.write, invalid)
         self.assertEqual(read(channel), ('a{"url": "u"}' + long, 'done'))
-        sizes = [sum(map(len, each.message.get('chunks', ()))) for each in other.history(channel).messages]
-        self.assertEqual(max(sizes), _stream_writer.MAX_MESSAGE_SIZE)
+        messages = [each.message.get('chunks', []) for each in other.history(channel).messages]
+        sizes = [len(_stream_writer._encode_element(chunks)) - len('[]') for chunks in messages]
+        self.assertIn(_stream_writer.MAX_MESSAGE_SIZE - max(sizes), range(100))
         self.assertRaisesRegex(RuntimeError, 'has ended', stream.write, 'late')
 
     def test_large_and_deeply_nested_objects_arrive(self):
@@ -162,10 +163,10 @@ class Writing(unittest.TestCase):
 
     def test_requests_are_shared_and_bounded(self):
         with held_request() as (batches, released), contextlib.ExitStack() as stack:
-            for _ in range(70):
-                stack.enter_context(bus.write_stream(name())).write('x' * 8000)
+            for _ in range(90):
+                stack.enter_context(bus.write_stream(name())).write('x' * 6000)
             released.set()
-        self.assertEqual(sum(len(message.get('chunks', [''])[0]) == 8000 for _, message in batches[1]), 66)
+        self.assertEqual(sum(len(message.get('chunks', [''])[0]) == 6000 for _, message in batches[1]), 87)
 
     def test_an_exception_aborts_the_stream(self):
         channel = name()

@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from ._base import describe_channels
 from ._json import Encoded, JsonObject, encode, to_utf8
+from ._publishing import BlockedBatchError, ForbiddenRetries
 from ._readers import read_messages
 from ._stream_reader import MAX_STREAM_SIZE, create_error, find_obstacle
 from ._types import CarillonError, RefusedError
@@ -35,18 +36,22 @@ CANCELLATION_SECONDS = 60
 MAX_EARLY_CANCELLATIONS = 1000
 # How long the first poll for cancellations is retried before the streams fail. Later polls are retried without a limit.
 _FIRST_POLL_SECONDS = 30
-# The most content in one message, in characters of text or bytes of objects. A write waits while this much is unsent.
-MAX_MESSAGE_SIZE = 8192
+# The most bytes of JSON for the chunks of one message. A write waits while this many characters are unsent. A message
+# cannot be split once it has its number, so its request must pass the 8 KiB that some firewalls allow.
+MAX_MESSAGE_SIZE = 7000
 # An object with more opening brackets than this is sent as fragments. Nodes refuse a request that is nested more than
 # 64 levels deep, which would delay the other streams in that request. Counting brackets is a cheap upper bound.
 _MAX_BRACKETS = 50
-# One request looks up the first messages of this many new streams' channels, and is retried for this long.
-_MAX_LOOKUP_CHANNELS = 100
+# One request looks up the first messages of this many new streams' channels, and is retried for this long. Even with
+# the longest names, it passes such a firewall too.
+_MAX_LOOKUP_CHANNELS = 25
 _MAX_LOOKUP_MESSAGES = 10
 _LOOKUP_SECONDS = 10
 # A request takes no further message at these limits. They keep it below the 1 MiB that many proxies accept by default.
 MAX_BATCH_MESSAGES = 1000
 MAX_BATCH_BYTES = 512 * 1024
+# How long a request is retried before its streams fail.
+_PUBLISH_SECONDS = 30
 # The range of the option `merge`.
 MIN_MERGE_SECONDS = 0.001
 MAX_MERGE_SECONDS = 1
@@ -62,7 +67,7 @@ class _Unsent(NamedTuple):
     """An element of a message's `chunks` that is not text: an object, or a fragment of one."""
 
     json: bytes
-    # How much of MAX_MESSAGE_SIZE the element takes.
+    # How much the element counts towards the unsent size.
     size: int
 
 
@@ -73,22 +78,25 @@ def _split_object(data: bytes) -> list[_Unsent]:
 
     text = data.decode()
     fragments = []
-    for start in range(0, len(text), MAX_MESSAGE_SIZE):
-        end = start + MAX_MESSAGE_SIZE
-        position = 'last' if end >= len(text) else 'more'
-        part = text[start:end]
+    start = 0
+    while start < len(text):
+        part = _fit_prefix(text[start : start + MAX_MESSAGE_SIZE], MAX_MESSAGE_SIZE - len('["more",]'))
+        start += len(part)
+        position = 'last' if start == len(text) else 'more'
         fragments.append(_Unsent(_encode_element([position, part]), len(part)))
     return fragments
+
+
+def _fit_prefix(text: str, max_bytes: int) -> str:
+    """Return the text, or else a prefix of it, whose JSON has at most `max_bytes`."""
+    while (size := len(_encode_element(text))) > max_bytes:
+        text = text[: len(text) * max_bytes // size]
+    return text
 
 
 def _encode_element(element: object) -> bytes:
     """Return the JSON of a text or a fragment."""
     return to_utf8(json.dumps(element, ensure_ascii=False, separators=(',', ':')))
-
-
-def _measure_element(element: str | _Unsent) -> int:
-    """Return how much of MAX_MESSAGE_SIZE an unsent element takes."""
-    return len(element) if isinstance(element, str) else element.size
 
 
 class StreamWriter:
@@ -122,7 +130,7 @@ class StreamWriter:
         self._finished: Future[None] = Future()
 
     def write(self, chunk: object) -> None:
-        """Append a string, or a copy of a dict. Blocks only while 8,192 characters are unsent.
+        """Append a string, or a copy of a dict. Blocks only while 7,000 characters are unsent.
 
         Raises the error that has stopped the stream, or TypeError or ValueError if the chunk is not text or a JSON
         object.
@@ -158,7 +166,7 @@ class StreamWriter:
             return None
 
     def _append_text(self, text: str) -> None:
-        """Join `text` with any unsent text just before it, and split the result into chunks that fit a message."""
+        """Join `text` with any unsent text just before it, and split the result into parts of bounded length."""
         if self._unsent and isinstance(self._unsent[-1], str):
             text = self._unsent[-1] + text
             self._unsent.pop()
@@ -229,13 +237,21 @@ class StreamWriter:
         chunks: list[bytes] = []
         room = MAX_MESSAGE_SIZE
         while self._unsent:
-            size = _measure_element(self._unsent[0])
-            if size > room:
+            element = self._unsent[0]
+            rest = ''
+            if isinstance(element, str):
+                part = _fit_prefix(element, MAX_MESSAGE_SIZE)
+                rest = element[len(part) :]
+                element = _Unsent(_encode_element(part), len(part))
+            if len(element.json) > room:
                 break
-            element = self._unsent.popleft()
-            room -= size
-            self._unsent_size -= size
-            chunks.append(_encode_element(element) if isinstance(element, str) else element.json)
+
+            self._unsent.popleft()
+            if rest:
+                self._unsent.appendleft(rest)
+            room -= len(element.json) + len(',')
+            self._unsent_size -= element.size
+            chunks.append(element.json)
         return chunks
 
     def _settle(self, error: Exception | None) -> None:
@@ -360,8 +376,10 @@ class WriterGroup:
 
     def _publish(self, batch: _Batch) -> None:
         """Publish a batch, and pass each writer the result of its message."""
+        items = [(writer._channel, message) for writer, message in batch]
         try:
-            self.client.publish_batch([(writer._channel, message) for writer, message in batch])
+            # This argument marks the batch as merged, so that a firewall's refusal of its size is not retried.
+            self.client._publish_batch(items, _PUBLISH_SECONDS, 1, forbidden_retries=ForbiddenRetries(lambda: False))
         except Exception as error:
             failure = error
         else:
@@ -481,7 +499,7 @@ def _start_shared_thread(work: Callable[[], None]) -> None:
 def _is_invalid_or_too_large(error: Exception) -> bool:
     """Return whether a server has refused a request because of its content."""
     statuses = (HTTPStatus.BAD_REQUEST, HTTPStatus.REQUEST_ENTITY_TOO_LARGE)
-    return isinstance(error, CarillonError) and error.status in statuses
+    return isinstance(error, BlockedBatchError) or (isinstance(error, CarillonError) and error.status in statuses)
 
 
 def _explain_missing_permission(error: Exception) -> Exception:

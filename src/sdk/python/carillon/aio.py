@@ -406,7 +406,7 @@ class AsyncStreamWriter:
         self._writer = writer
 
     async def write(self, chunk: object) -> None:
-        """Append a string, or a copy of a dict. Waits only while 8,192 characters are unsent."""
+        """Append a string, or a copy of a dict. Waits only while 7,000 characters are unsent."""
         while has_room := self._writer._append(chunk):
             await asyncio.shield(asyncio.wrap_future(has_room))
 

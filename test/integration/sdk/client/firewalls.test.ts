@@ -3,11 +3,13 @@ import { json } from 'node:stream/consumers'
 import { test } from 'tap'
 import { connect } from '../../../../src/sdk/client/browser.js'
 import { fetchToken } from '../../../../src/sdk/react/fetch-token.js'
+import { type Chunk, readStream, writeStream } from '../../../../src/sdk/streams/index.js'
 import { createTokenRoute } from '../../../../src/sdk/token/index.js'
 import { httpDefaults } from '../../../../src/server/http/limits.js'
 import { maxUserBytes } from '../../../../src/shared/token-limits.js'
 import { jwtSecret } from '../../../support/kinds-of-nodes.js'
 import { serve } from '../../../support/serve.js'
+import { joinTexts } from '../../../support/streams.js'
 import { publish, startNode } from '../../../support/test-nodes.js'
 import { unhurried } from '../../../support/unhurried.js'
 import { UnrulyProxy } from '../../../support/unruly-proxy.js'
@@ -47,6 +49,17 @@ test('small publishes pass a firewall that refuses their batch with status 403',
     numbers,
   )
   t.ok(proxy.counts.tooLarge > 0)
+})
+
+test("a stream's large chunks pass a firewall that allows 8 KiB", async (t) => {
+  const proxy = await UnrulyProxy.start(t, (await startNode(t)).url, { maxBodyBytes: 8192 })
+  const bus = connect({ ...patient, servers: [proxy.url], transport: 'poll' })
+  t.teardown(() => bus.close())
+  const channel = 'c'.repeat(200)
+  const chunks = ['x'.repeat(20_000), { text: '"語😀'.repeat(3000) }, { n: 1 }, '語'.repeat(6000)]
+  const writer = writeStream(bus, channel).getWriter()
+  await inTime('all is stored', Promise.all([...chunks.map((chunk) => writer.write(chunk)), writer.close()]))
+  t.strictSame(joinTexts(await Array.fromAsync(readStream<Chunk>(bus, channel))), chunks)
 })
 
 for (const [documentCount, maxBodyBytes, tooLargeStatus] of [

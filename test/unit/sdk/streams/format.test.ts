@@ -5,10 +5,13 @@ import { readerCases } from '../../../support/reader-cases.js'
 import { fc } from '../../../support/seed.js'
 import { joinTexts, textOf } from '../../../support/streams.js'
 
-const chunk = fc.oneof(fc.string({ unit: 'grapheme' }), fc.record({ text: fc.string() }, { noNullPrototype: true }))
+const chunk = fc.oneof(
+  fc.string({ unit: 'grapheme', maxLength: 40 }),
+  fc.record({ text: fc.string({ maxLength: 40 }) }, { noNullPrototype: true }),
+)
 
 test('messages hold all chunks in order, stay within their size, and never split a character', async (t) => {
-  const maxSize = 12
+  const maxSize = 40
   await fc.assert(
     fc.property(fc.array(fc.array(chunk)), (bursts) => {
       const pending = new PendingChunks()
@@ -20,7 +23,7 @@ test('messages hold all chunks in order, stay within their size, and never split
       }
       while (pending.size > 0) send()
       const contentOf = (each: Chunk): string => (Array.isArray(each) ? each[1] : textOf([each]))
-      const fits = (chunks: Chunk[]): boolean => chunks.map(contentOf).join('').length <= maxSize
+      const fits = (chunks: Chunk[]): boolean => Buffer.byteLength(JSON.stringify(chunks).slice(1, -1)) <= maxSize
       const sequence = new Sequence()
       const received = messages.flatMap((chunks, seq) => sequence.handleMessage({ writer: 'w', seq, chunks }) ?? [])
       const isWhole = JSON.stringify(joinTexts(received)) === JSON.stringify(joinTexts(bursts.flat()))
