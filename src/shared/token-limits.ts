@@ -8,3 +8,7 @@ export const maxUserBytes = 256
  * `sub` and `info`, and for an RSA signature.
  */
 export const maxGrantBytes = 6 * 1024
+
+/** True if these permissions overlap with another user's. With `response:ann:*`, `ann` has the channels of `ann:b`. */
+export const isAmbiguousUser = (user: string, patterns: readonly unknown[]): boolean =>
+  user.includes(':') && patterns.some((pattern) => String(pattern).endsWith(`${user}:*`))

@@ -1,6 +1,7 @@
 // The arguments of `signToken`, which `sign.ts` and `server/auth/sign-token.ts` share. It imports nothing of
 // Node.js, because edge runtimes load it.
-import { maxGrantBytes, maxUserBytes } from '../../shared/token-limits.js'
+import { reservedPublisher } from '../../shared/publishers.js'
+import { isAmbiguousUser, maxGrantBytes, maxUserBytes } from '../../shared/token-limits.js'
 import { checkOptions } from '../client/core/options.js'
 
 /**
@@ -70,6 +71,19 @@ export const checkSize = (token: string, { grant }: TokenClaims): string => {
   throw new TypeError(`a grant may have at most ${maxGrantBytes} bytes: give it fewer channels, or a shorter info`)
 }
 
+/** Throws TypeError if nodes would refuse the token for its `sub`, or for the lack of one. */
+const checkUser = ({ sub, sender, subscribe, publish }: TokenClaims): void => {
+  if (sender === true && (sub ?? undefined) === undefined) throw new TypeError('the claim sender needs a claim sub')
+  if (typeof sub !== 'string') return
+  if (sub.includes('*'))
+    throw new TypeError("sub must not contain *, which would match other users' channels: encode it, such as by %2A")
+  if (!isValidName(sub, maxUserBytes))
+    throw new TypeError(`sub must have 1 to ${maxUserBytes} bytes without control characters`)
+  if (isAmbiguousUser(sub, [subscribe, publish].flat()))
+    throw new TypeError('sub must not contain : if a permission ends in SUB:*: encode it, such as by %3A')
+  if (reservedPublisher.test(sub)) throw new TypeError('this sub is reserved for API keys and for tokens without sub')
+}
+
 /** Adds the claims `iat` and `exp`. Throws TypeError if the claims are not an object, or if `sub` or a time is invalid. */
 export const completeClaims = (claims: TokenClaims, options: SignOptions): TokenClaims => {
   checkOptions('signToken', options, ['expiresIn', 'keyId'])
@@ -78,10 +92,7 @@ export const completeClaims = (claims: TokenClaims, options: SignOptions): Token
   if (!isObject) throw new TypeError("the claims must be an object, such as { sub: 'alice' }")
   if (!Number.isFinite(expiresIn) || expiresIn <= 0)
     throw new TypeError('expiresIn must be a number of seconds above 0')
-  if (String(claims.sub).includes('*'))
-    throw new TypeError("sub must not contain *, which would match other users' channels: encode it, such as by %2A")
-  if (typeof claims.sub === 'string' && !isValidName(claims.sub, maxUserBytes))
-    throw new TypeError(`sub must have 1 to ${maxUserBytes} bytes without control characters`)
+  checkUser(claims)
   const now = Math.floor(Date.now() / 1000)
   const all: { [claim: string]: unknown } = { iat: now, exp: now + Math.ceil(expiresIn), ...claims }
   all['iat'] ??= now

@@ -5,7 +5,7 @@ import { Glob } from '../../core/channels/glob.js'
 import { patternName, plainName } from '../../core/channels/names.js'
 import type { Revocations } from '../../core/channels/revocations.js'
 import { reservedPublisher } from '../../shared/publishers.js'
-import { maxUserBytes } from '../../shared/token-limits.js'
+import { isAmbiguousUser, maxUserBytes } from '../../shared/token-limits.js'
 import type { AuthRequest, Identity, Permission } from '../http/access/authenticator.js'
 import { isValidName } from '../http/names.js'
 import { attachIdentity, insufficientScope, invalidToken } from './bearer.js'
@@ -76,9 +76,7 @@ export const readIdClaim = (claims: RawClaims, name: 'sub' | 'jti'): string | un
  */
 const refuseAmbiguousUser = (user: string, claims: RawClaims): void => {
   if (user.includes('*')) throw invalidToken('the claim sub must not contain *: encode it in user IDs, such as by %2A')
-  if (!user.includes(':')) return
-  const patterns = ['subscribe', 'publish'].flatMap((name) => readPatternsClaim(claims, name)?.all ?? [])
-  if (patterns.some((pattern) => pattern.endsWith(`${user}:*`)))
+  if (isAmbiguousUser(user, [claims.subscribe, claims.publish].flat()))
     throw invalidToken('the claim sub must not contain : if a permission ends in SUB:*: encode it, such as by %3A')
 }
 

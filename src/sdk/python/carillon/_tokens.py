@@ -25,6 +25,7 @@ _RENEWAL_LEAD_SECONDS = 30
 # The nodes' limits for the claim `sub`, and for a token with the claim `grant`.
 MAX_USER_BYTES = 256
 MAX_GRANT_BYTES = 6 * 1024
+_RESERVED_USER = re.compile(r'api-key(:|$)|no-sub:')
 _VALID_NAME = re.compile(r'[^\x00-\x1f\x7f-\x9f\ud800-\udfff]+')
 
 
@@ -57,16 +58,32 @@ def is_valid_name(name: str, max_bytes: int) -> bool:
     return bool(_VALID_NAME.fullmatch(name)) and len(name.encode()) <= max_bytes
 
 
+def _check_user(claims: Mapping[str, Any]) -> None:
+    """Raise ValueError if nodes would refuse the token for its `sub`, or for the lack of one."""
+    sub = claims.get('sub')
+    if claims.get('sender') is True and sub is None:
+        raise ValueError('the claim sender needs a claim sub')
+    if '*' in str(sub):
+        raise ValueError("sub must not contain *, which would match other users' channels: encode it, such as by %2A")
+    if not isinstance(sub, str):
+        return
+    if not is_valid_name(sub, MAX_USER_BYTES):
+        raise ValueError(f'sub must have 1 to {MAX_USER_BYTES} bytes without control characters')
+    if _RESERVED_USER.match(sub):
+        raise ValueError('this sub is reserved for API keys and for tokens without sub')
+    for permission in claims.get('subscribe'), claims.get('publish'):
+        patterns = permission if isinstance(permission, list | tuple) else [permission]
+        if ':' in sub and any(str(pattern).endswith(f'{sub}:*') for pattern in patterns):
+            raise ValueError('sub must not contain : if a permission ends in SUB:*: encode it, such as by %3A')
+
+
 def _complete_claims(claims: Mapping[str, Any], expires_in: float) -> dict[str, Any]:
     """Add the claims `iat` and `exp`. Raises TypeError or ValueError if a time is invalid."""
     if not isinstance(claims, Mapping):
         refuse_type('claims', claims, 'a dict')
     check_duration('expires_in', expires_in)
     now = int(time.time())
-    if '*' in str(claims.get('sub')):
-        raise ValueError("sub must not contain *, which would match other users' channels: encode it, such as by %2A")
-    if isinstance(claims.get('sub'), str) and not is_valid_name(claims['sub'], MAX_USER_BYTES):
-        raise ValueError(f'sub must have 1 to {MAX_USER_BYTES} bytes without control characters')
+    _check_user(claims)
     completed = {'iat': now, 'exp': now + math.ceil(expires_in), **claims}
     if completed['iat'] is None:
         completed['iat'] = now

@@ -4,6 +4,7 @@ import { decodeProtectedHeader, jwtVerify } from 'jose'
 import { test } from 'tap'
 import { toMessage } from '../../../../src/core/channels/revocations.js'
 import { ApiKey, ApiKeyAuthenticator } from '../../../../src/server/auth/api-keys.js'
+import { sign } from '../../../../src/server/auth/jwt.js'
 import { KeysUnavailable, secretKeys } from '../../../../src/server/auth/keys.js'
 import { readRevokedTokens } from '../../../../src/server/auth/revoked-tokens.js'
 import type { KeySource } from '../../../../src/server/auth/secrets.js'
@@ -51,7 +52,9 @@ const withSessions = (authenticate: Authenticate, authCacheTtl = 30) => {
 test('claims of the wrong form are refused, and explained', async (t) => {
   const { admit } = withTokens()
   await t.rejects(admit(await signed({ subscribe: ['a', 1] })), /must be a list of patterns/)
-  await t.rejects(admit(await signed({ sub: undefined, sender: true })), /sender needs a claim sub/)
+  const iat = Math.floor(Date.now() / 1000)
+  const withoutSub = sign({ subscribe: '*', sender: true, iat, exp: iat + 60 }, Buffer.from(secret), {})
+  await t.rejects(admit(bearing(withoutSub)), /sender needs a claim sub/)
   for (const sub of ['api-key', 'api-key:shop', 'no-sub:1']) await t.rejects(admit(await signed({ sub })), /reserved/)
 })
 
