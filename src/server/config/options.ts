@@ -102,7 +102,7 @@ const jetstream = {
   jetstreamRetentionBytes: { kind: 'bytes', default: core.retentionBytes, min: mib, max: 1024 * gib,
     advanced: true, help: 'Maximum size of each JetStream stream. The NATS servers reserve this much space.' },
   jetstreamCredentials: { kind: 'file', reload: true, default: '', blank: true,
-    advanced: true, help: 'NATS credentials file (.creds).' },
+    advanced: true, help: 'NATS credentials file (.creds), or a file with an NKey seed.' },
   jetstreamTokenFile: { kind: 'file', reload: true, default: '', blank: true,
     advanced: true, help: 'File with the NATS authentication token.' },
   jetstreamTlsCa: { kind: 'file', reload: true, default: '', blank: true,

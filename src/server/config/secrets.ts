@@ -137,11 +137,14 @@ const readNatsLogin = async (options: Options, read: ReadFile): Promise<NatsLogi
     return isValid(text) ? text : refuse(file, `holds no ${content}`)
   }
   const isCredentials = (text: string): boolean => /^-{3,}.*\n.+\n\s*-{3,}[\s\S]*\nSU\w{56}\n\s*-{3,}.*\n/m.test(text)
+  const findSeed = (text: string): string | undefined => /^\s*(SU\w{56})\s*$/.exec(text)?.[1]
+  const isLogin = (text: string): boolean => isCredentials(text) || findSeed(text) !== undefined
   const { jetstream: servers, jetstreamTokenFile, jetstreamCredentials, jetstreamTlsCa } = options
+  const login = await readChecked(jetstreamCredentials, 'NATS credentials or NKey seed', isLogin)
   return {
     servers,
     token: (await readChecked(jetstreamTokenFile, 'token', (text) => text.trim() !== '')).trim(),
-    credentials: await readChecked(jetstreamCredentials, 'NATS credentials', isCredentials),
+    credentials: findSeed(login) ?? login,
     ca: normalizePem(await readChecked(jetstreamTlsCa, 'certificate', (text) => parseCertificates(text).length > 0)),
   }
 }

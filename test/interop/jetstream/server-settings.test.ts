@@ -1,5 +1,5 @@
-// Limits and TLS settings of nats-server. With each, a node works, or names the setting.
-import { connect } from '@nats-io/transport-node'
+// Limits, TLS settings and logins of nats-server. With each, a node works, or names the setting.
+import { connect, nkeys } from '@nats-io/transport-node'
 import tap, { type Test, test } from 'tap'
 import { loadNats } from '../../../src/server/cluster/jetstream/nats.js'
 import { scanRaw } from '../../../src/server/cluster/jetstream/pages.js'
@@ -40,17 +40,44 @@ test('a node names a limit on duplicate_window that it exceeds', async (t) => {
   await t.resolves(until('the node warns', () => /duplicates window/.test(`${node.status().warnings}`)))
 })
 
-test('the log names handshake_first, and the value that it recommends works', async (t) => {
+test('a node connects to a server with handshake_first', async (t) => {
   const authority = new Authority(t.testdir(), 'ca')
   const { cert, key } = authority.issue('nats', ['localhost'])
   const tls = `tls { cert_file: "${cert}", key_file: "${key}", handshake_first: true }`
   const [server] = (await startNats(t, 1, tls)) as [NatsServer]
   const node = await startNode(t, { jetstream: `tls://localhost:${server.port}`, jetstreamTlsCa: authority.file })
-  const reports = t.capture(node, 'report')
-  await until('the log names the setting', () => JSON.stringify(reports.args()).includes('handshake_first'))
-
-  await server.end()
-  server.configure('handshake_first: true', 'handshake_first: "auto"')
-  await server.start()
   await t.resolves(until('it is ready', () => node.ready))
 })
+
+test('a node logs in with a bare NKey', async (t) => {
+  const user = nkeys.createUser()
+  const [server] = (await startNats(t, 1, `authorization { users: [{ nkey: ${user.getPublicKey()} }] }`)) as [
+    NatsServer,
+  ]
+  const folder = t.testdir({ seed: `${Buffer.from(user.getSeed())}\n` })
+  const node = await startNode(t, { jetstream: server.url, jetstreamCredentials: `${folder}/seed` })
+  await t.resolves(until('it is ready', () => node.ready))
+})
+
+test('the log names the options for a login that NATS no longer accepts', async (t) => {
+  const [server] = (await startNats(t, 1, 'authorization { user: bus, password: first }')) as [NatsServer]
+  const node = await startNode(t, { jetstream: server.url.replace('//', '//bus:first@') })
+  await until('it is ready', () => node.ready)
+  const reports = t.capture(node, 'report')
+  await server.end()
+  server.configure('first', 'second')
+  await server.start()
+  const isNamed = (): boolean => /Authorization Violation.*--jetstream-credentials/.test(JSON.stringify(reports.args()))
+  await t.resolves(until('the log names them', isNamed))
+})
+
+for (const [setting, value] of [
+  ['max_subscriptions', 2],
+  ['max_payload', 300],
+] as const)
+  test(`a node names a ${setting} that it exceeds, and keeps running`, async (t) => {
+    const [server] = (await startNats(t, 1, `${setting}: ${value}`)) as [NatsServer]
+    const node = await startNode(t, { jetstream: server.url })
+    await until('the node warns', () => `${node.status().warnings}`.includes(setting))
+    t.notOk(node.draining)
+  })

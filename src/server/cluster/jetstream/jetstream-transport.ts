@@ -28,6 +28,7 @@ import {
   connectionOptions,
   describeConnectError,
   isPermanent,
+  isUngreeted,
   type JetStreamOptions,
   loadNats,
   type Nats,
@@ -63,6 +64,9 @@ const deniedMs = 60_000
 const probeMs = 200
 /** The interval at which JetStream streams with too few replicas are checked again. */
 const recheckMs = 2000
+
+/** The name under which a refusal is logged that concerns no single tenant. */
+const allTenants = '*'
 
 /** A request from the core to NATS for which the core expects a result. */
 type RequestWithResult = Exclude<LogRequest, { type: 'announce' | 'ephemeral' | 'close' }>
@@ -184,8 +188,7 @@ class JetStreamTransport implements ClusterTransport {
   /** Sends ephemeral messages in parts that fit into `max_payload`. A single message that does not fit is dropped. */
   #broadcast({ from, messages }: EphemeralBroadcast): void {
     const bytes = encodeBroadcast({ from, messages })
-    const maxBytes = this.#connection?.info?.max_payload ?? Number.POSITIVE_INFINITY
-    if (bytes.length <= maxBytes) {
+    if (bytes.length <= this.#maxPayload) {
       this.#publish(formatEphemeralSubject(this.#prefix), bytes)
     } else if (messages.length > 1) {
       const half = Math.ceil(messages.length / 2)
@@ -197,29 +200,37 @@ class JetStreamTransport implements ClusterTransport {
   #publish(subject: string, bytes: Uint8Array): void {
     // Check `isClosed()` as well as our own state, because the NATS client may have closed the connection without
     // having reported that yet.
-    if (this.#access && !this.#access.connection.isClosed()) this.#access.connection.publish(subject, bytes)
+    const connection = this.#access?.connection
+    if (!connection || connection.isClosed()) return
+    // The NATS client would throw, which would stop the node.
+    if (bytes.length <= this.#maxPayload) connection.publish(subject, bytes)
+    else this.#reportRefused(allTenants, `${bytes.length} bytes for ${subject} exceed max_payload of NATS`)
   }
 
   #notifyCore(event: LogEvent): void {
     this.#dependencies.step({ type: 'log', event })
   }
 
-  /** Connects to NATS, and retries until that succeeds. */
-  async #connect(): Promise<void> {
+  /** Connects to NATS, and retries until that succeeds. The attempt after a silent server begins with TLS. */
+  async #connect(handshakeFirst = false): Promise<void> {
     const { nats, options } = this.#dependencies
     try {
-      const connection = await nats.transport.connect(connectionOptions(options, nats, () => this.#secrets))
+      const connection = await nats.transport.connect(
+        connectionOptions(options, nats, () => this.#secrets, handshakeFirst),
+      )
       if (this.#closed) await connection.close()
       else await this.#setUpConnection(connection)
     } catch (error) {
-      this.#connectLater(describeConnectError(error))
+      this.#connectLater(describeConnectError(error), isUngreeted(error))
     }
   }
 
-  #connectLater(reason: string): void {
+  #connectLater(reason: string, handshakeFirst = false): void {
     if (this.#closed) return
     this.#onDisconnect(reason)
-    this.#timer = setTimeout(() => void this.#connect(), retryMs)
+    // Without a connection, each failed attempt is logged, such as one with a password that NATS no longer accepts.
+    this.#connection = undefined
+    this.#timer = setTimeout(() => void this.#connect(handshakeFirst), retryMs)
   }
 
   /**
@@ -268,7 +279,7 @@ class JetStreamTransport implements ClusterTransport {
     this.#onConnect(access)
   }
 
-  /** Reports disconnects, reconnects and permission errors. Connects anew if the NATS client closes the connection. */
+  /** Reports disconnects, reconnects and refusals. Connects anew if the NATS client closes the connection. */
   async #watchConnection(access: NatsAccess): Promise<void> {
     const cause = new DisconnectCause(access.connection)
     for await (const status of access.connection.status()) {
@@ -278,6 +289,8 @@ class JetStreamTransport implements ClusterTransport {
       if (status.type === 'reconnect') this.#onConnect(access)
       if (status.type === 'error' && status.error instanceof access.nats.transport.PermissionViolationError)
         this.#reportDenied(status.error.subject.replace(/\.[^.]+$/, '.*'))
+      if (status.type === 'error' && /maximum subscriptions/i.test(status.error.message))
+        this.#reportRefused(allTenants, `${status.error.message}: raise max_subscriptions of NATS`)
     }
     this.#connectLater('the connection is closed')
   }
@@ -397,6 +410,10 @@ class JetStreamTransport implements ClusterTransport {
         return { type: 'fetched', fetch: request.fetch, page }
       }
     }
+  }
+
+  get #maxPayload(): number {
+    return this.#connection?.info?.max_payload ?? Number.POSITIVE_INFINITY
   }
 
   get #prefix(): string {

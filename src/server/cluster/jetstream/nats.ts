@@ -63,14 +63,16 @@ const permanentErrors = /Permissions Violation|upgrade NATS|replicas > 1|no suit
 export const isPermanent = (error: unknown): error is Error =>
   error instanceof Error && (isFull(error) || permanentErrors.test(error.message))
 
-/**
- * Returns why a connection attempt has failed. The client library has no useful error if a server accepts the connection
- * and then stays silent, as one does that waits for a TLS handshake.
- */
+/** True if a server has stayed silent, as one with `handshake_first` does until the client begins TLS. */
+export const isUngreeted = (error: unknown): boolean => /undefined error|^timeout$/i.test(getErrorMessage(error))
+
+/** Returns why a connection attempt has failed. The errors of the client library name no remedy. */
 export const describeConnectError = (error: unknown): string => {
+  if (isUngreeted(error))
+    return 'the server has sent no greeting: check the address and the network. If NATS has handshake_first, use tls:// URLs'
   const message = getErrorMessage(error)
-  if (!/undefined error|^timeout$/i.test(message)) return message
-  return 'the server has sent no greeting: check the address and the network. If NATS has handshake_first: true, set it to "auto"'
+  if (!/Authorization Violation/i.test(message)) return message
+  return `${message}: check the user and password in --jetstream, or --jetstream-token-file or --jetstream-credentials`
 }
 
 const packages = ['@nats-io/transport-node', '@nats-io/jetstream'] as const
@@ -123,29 +125,32 @@ export type NatsSecrets = Pick<ClusterTransportOptions, 'tls' | 'natsLogin'>
 
 /**
  * Returns the credentials for one connection attempt: a user and password from the server URLs, a token, or a
- * credentials file, which signs the server's `nonce`.
+ * credentials file or a bare NKey seed, which sign the server's `nonce`.
  */
 const authenticate = ({ transport }: Nats, { natsLogin }: NatsSecrets, nonce?: string): Transport.Auth => {
   const { servers = '', token, credentials } = natsLogin ?? {}
   const login = parseUrls(servers).find(({ username }) => username !== '')
+  const createSigner = credentials?.startsWith('SU') ? transport.nkeyAuthenticator : transport.credsAuthenticator
   return {
     ...(login && { user: decodeURIComponent(login.username), pass: decodeURIComponent(login.password) }),
     ...(token && { auth_token: token }),
-    ...(credentials && transport.credsAuthenticator(Buffer.from(credentials))(nonce)),
+    ...(credentials && createSigner(Buffer.from(credentials))(nonce)),
   } as Transport.Auth
 }
 
 /**
  * Returns the connection options for the NATS client. Credentials and certificates are read again at each connection
- * attempt, so that a reload takes effect.
+ * attempt, so that a reload takes effect. With `handshakeFirst`, TLS begins before the server's greeting.
  */
 export const connectionOptions = (
   { name, jetstream, jetstreamTlsCa }: JetStreamOptions,
   nats: Nats,
   secrets: () => NatsSecrets,
+  handshakeFirst = false,
 ): NodeConnectionOptions => {
   // The node presents its own certificate to NATS servers that request a client certificate.
   const tls = {
+    handshakeFirst,
     get ca() {
       return secrets().natsLogin?.ca ?? ''
     },

@@ -288,7 +288,7 @@ const create = async (
     const isAutomatic = options.jetstreamReplicas === 0
     if (isAutomatic && code === notClusteredCode) return await create(access, options, tenant, 1)
 
-    const remedy = `${replicas} replicas need as many NATS servers that are up; with fewer, set --jetstream-replicas`
+    const remedy = `${replicas} replicas need as many NATS servers that are up and below their max_ha_assets; with fewer, set --jetstream-replicas`
     const lacksServers = code === noPeersCode && !isFull(error as Error)
     failure = lacksServers ? new Error(`${getErrorMessage(error)}: ${remedy}`, { cause: error }) : error
   }
