@@ -17,7 +17,7 @@ app.post('/api/chat', async (request, response) => {
   if (typeof key !== 'string' || key.length > 64) return response.sendStatus(400)
   if (typeof text !== 'string' || !text.trim() || text.length > 500) return response.sendStatus(400)
   const post: Post = { author: response.locals.user, text, sentAt: Date.now() }
-  const mentioned = new Set(text.toLowerCase().match(/(?<=\B@)\w{1,20}/g))
+  const mentioned = new Set(text.toLowerCase().match(/(?<=(?<![\p{L}\d_])@)\w{1,20}/gu))
   const channels = ['chat', ...[...mentioned].map((id) => `user:${id}`)]
   await bus.publish(channels, post, { key: `${post.author.id}:${key}` }).catch((error) => {
     // A conflict means that an earlier attempt was stored, with another `sentAt`.

@@ -95,6 +95,19 @@ const logIn = async (t: Test, url: string, name: string): Promise<View> => {
   return view
 }
 
+/** Returns what the tutorial tells a reader to open and click, if the app's header shows `appPort`. */
+const readFailoverSteps = (firstPort: number, appPort: number) => {
+  const [, steps = ''] = /To watch a failover:\n\n(.*?)\n\n/s.exec(read('docs/getting-started/tutorial.md')) ?? []
+  const offset = firstPort - Number(/FIRST_NODE_PORT\D+(\d+)/.exec(read('docs/examples/start.js'))?.[1])
+  const names = new Map([...steps.matchAll(/(\d+) is `(.*?)`/g)].map(([, port, name]) => [Number(port) + offset, name]))
+  const otherPort = [...names.keys()].find((port) => port !== appPort)
+  const [, link, verb] =
+    /Click \*\*(.*?)\*\*, and then the \*\*(.*?)\*\* button with the name of the app's/.exec(steps) ?? []
+  if (!link) throw new Error(`the tutorial has other steps: ${steps}`)
+  const pagePort = steps.includes('Open one of the **other** two ports') ? otherPort : appPort
+  return { pagePort, link, button: `${verb} ${names.get(appPort)}` }
+}
+
 test('two users get everything once, while tokens expire and a node is stopped as the tutorial says', async (t) => {
   const { url, folder, printedKey } = await startApplication(t)
   const ann = await logIn(t, url, 'Ann')
@@ -121,14 +134,13 @@ test('two users get everything once, while tokens expire and a node is stopped a
   }
   await talkUntilTwoRefreshes()
   const address = await ann.shows('output.live', /:\d+$/)
-  const firstPort = Number(new URL(url).port) + 1
-  const index = Number(address.split(':')[1]) - firstPort
-  const status = await View.open(browser, `http://${host}:${firstPort + ((index + 1) % 3)}`)
+  const { pagePort, link, button } = readFailoverSteps(Number(new URL(url).port) + 1, Number(address.split(':')[1]))
+  const status = await View.open(browser, `http://${host}:${pagePort}`)
   await status.page.getByLabel('API key').fill(printedKey)
   await status.page.keyboard.press('Enter')
   // The link moves down when the status appears. A click could begin on the link and end on a chart.
-  await status.page.getByRole('link', { name: 'Live demo' }).press('Enter')
-  await status.page.getByRole('button', { name: `Stop node-${index + 1}` }).click()
+  await status.page.getByRole('link', { name: link }).press('Enter')
+  await status.page.getByRole('button', { name: button }).click()
   await ann.shows('output.live', new RegExp(`^(?!${address})`))
   t.pass("the app's header shows another node")
   status.close()
@@ -145,8 +157,8 @@ test('two users get everything once, while tokens expire and a node is stopped a
   await bo.page.waitForSelector('[role=alert]', { state: 'detached' })
   t.equal(await bo.page.inputValue('input'), 'the next one')
 
-  said.push('an address is no mention: sales@ann.example.com')
-  await say(bo.page, 'an address is no mention: sales@ann.example.com')
+  said.push('an address is no mention: sales@ann.example.com, josé@ann.example.com')
+  await say(bo.page, 'an address is no mention: sales@ann.example.com, josé@ann.example.com')
 
   const mention = 'look, @a @b @c @d @e @f @g @h @i @j @Ann'
   said.push(mention)
