@@ -125,9 +125,10 @@ export class TransportChoice {
     const dropsCompression = current === 'ws' && this.allowsCompression && !isSilent
     const level = this.#choice.level + (dropsCompression ? 0 : 1)
     this.#choice = { ...this.#choice, level, allowsCompression: false }
-    this.#working = this.#choice
     this.#stalls = 0
     this.#stallFallbacks++
+    // Schedule the return now, because a proxy may let none of the other transports open.
+    this.recordSuccess()
     const next = dropsCompression ? 'without compression' : this.current
     const message = `messages do not get through on ${current} (${reason}): trying ${next}`
     this.network.effects.push({ type: 'report', error: new CarillonError('transport_failed', message) })

@@ -63,12 +63,9 @@ test('a better transport is retried at growing intervals until it has worked', (
 test('the timeout of a socket grows up to a limit when it expires, and heartbeats shrink it again', (t) => {
   const script = new Script({ idleTimeoutMs: 1000 })
   script.subscribe()
-  // Timeouts make the client fall back to SSE, which gets no heartbeat here, until it tries a socket again.
+  // Timeouts make the client fall back to SSE, which does not open here, until it tries a socket again.
   const awaitSocket = (): void => {
-    for (script.awaitRetry(); script.last.route !== 'socket'; script.awaitRetry()) {
-      const call = script.last.accept()
-      for (script.run(500); call.isOpen; script.run(500)) call.send()
-    }
+    for (script.awaitRetry(); script.last.route !== 'socket'; script.awaitRetry()) script.last.fail(notSent)
   }
   const measureLimit = (...frames: readonly object[]): number => {
     awaitSocket()

@@ -57,8 +57,7 @@ test('the client returns to compression, and later each time that it stalls agai
   const script = resume()
   for (const delayMs of [upgradeDelay.firstMs, 2 * upgradeDelay.firstMs]) {
     for (let i = 0; i < maxStalls; i++) t.equal(cut(script), 'socket')
-    script.awaitRetry()
-    t.equal(script.awaitEnd(script.last.accept()), delayMs)
+    t.equal(script.awaitRetry() + script.awaitEnd(script.last.accept()), delayMs)
   }
   t.end()
 })
