@@ -50,7 +50,10 @@ const token = async (flags: TokenFlags): Promise<void> => {
   const maxLifetime = defaults.maxTokenLifetime
   if (expires > maxLifetime)
     printMessage(`carillon: nodes refuse this token unless you raise --max-token-lifetime from ${maxLifetime} seconds`)
-  await print(await signToken(claims, key, { expiresIn: expires, keyId }))
+  const signed = await signToken(claims, key, { expiresIn: expires, keyId }).catch((error) => {
+    throw error instanceof TypeError ? new CommandError(2, error.message) : error
+  })
+  await print(signed)
 }
 
 export const command = (): Command =>

@@ -33,6 +33,8 @@ test('carillon token signs tokens that another library verifies', async (t) => {
   t.equal((payload.exp ?? 0) - (payload.iat ?? 0), 60)
   t.match((await jwtVerify(admin.stdout.trim(), Buffer.from(secret))).payload, { admin: true, revoke: true })
   t.match(adminByKey, { code: 2, stderr: /--admin needs --secret-file/ })
+  const withoutUser = await run(['token', '--secret-file', at('secret'), '--sender', '--publish', 'a'])
+  t.match(withoutUser, { code: 2, stderr: /^carillon: the claim sender needs a claim sub\n/ })
   t.match(neither, { code: 2, stderr: /--key-file/ })
   t.match(empty, { code: 1, stderr: /secret/ })
   t.match(missing, { code: 1, stderr: /ENOENT/ })
