@@ -239,10 +239,10 @@ for (const [title, cases] of Object.entries({ framing, fragments, utf8, closes, 
 test('a publish behind an invalid frame is not stored', async (t) => {
   const node = await startNode(t)
   const server = new NodeClient(t, node)
-  for (const invalid of [frame(0, 'x'), frame(3), frame(1, Buffer.of(0xff))]) {
-    const socket = new RawSocket(server.port)
-    await socket.write(Buffer.concat([invalid, text])).closed
-  }
+  // Only now and then does the node read both frames within one time slice.
+  for (let round = 0; round < 100; round++)
+    for (const invalid of [frame(0, 'x'), frame(1, Buffer.of(0xff))])
+      await new RawSocket(server.port).write(Buffer.concat([invalid, text])).closed
   await publish(node, 'a', { isValid: true })
   const { messages } = await poll(node, { channels: ['a'], cursor: 'earliest' })
   t.equal(messages.length, 1)
