@@ -18,7 +18,7 @@ const setUp = async (t: Test, options: TestOptions = {}) => {
 }
 
 test('one client writes 5,000 streams in shared requests, and refused ones fail alone', async (t) => {
-  const { bus, read } = await setUp(t, { maxMessageBytes: 20_000 })
+  const { bus, read } = await setUp(t, { maxMessageBytes: 4000 })
   const [subscriptions, flushes] = [t.capture(bus, 'subscribe', bus.subscribe), new Set<number>()]
   let turn = 0
   const { publishText } = bus
@@ -31,7 +31,7 @@ test('one client writes 5,000 streams in shared requests, and refused ones fail 
   const writers = channels.map((channel) => writeStream(bus, channel).getWriter())
   const results = await Promise.allSettled(
     writers.map(async (writer, i) => {
-      for (const chunk of ['a', i === 9 ? '\0'.repeat(5000) : 'b', `${i}`]) await writer.write(chunk)
+      for (const chunk of ['a', i === 9 ? '\0'.repeat(1000) : 'b', `${i}`]) await writer.write(chunk)
       await writer.close()
     }),
   )

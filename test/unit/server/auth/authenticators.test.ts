@@ -53,9 +53,10 @@ test('claims of the wrong form are refused, and explained', async (t) => {
   const { admit } = withTokens()
   await t.rejects(admit(await signed({ subscribe: ['a', 1] })), /must be a list of patterns/)
   const iat = Math.floor(Date.now() / 1000)
-  const withoutSub = sign({ subscribe: '*', sender: true, iat, exp: iat + 60 }, Buffer.from(secret), {})
-  await t.rejects(admit(bearing(withoutSub)), /sender needs a claim sub/)
-  for (const sub of ['api-key', 'api-key:shop', 'no-sub:1']) await t.rejects(admit(await signed({ sub })), /reserved/)
+  const admitUnchecked = (claims: object) =>
+    admit(bearing(sign({ subscribe: '*', iat, exp: iat + 60, ...claims }, Buffer.from(secret), {})))
+  await t.rejects(admitUnchecked({ sender: true }), /sender needs a claim sub/)
+  for (const sub of ['api-key', 'api-key:shop', 'no-sub:1']) await t.rejects(admitUnchecked({ sub }), /reserved/)
 })
 
 test('a user may connect without any permission, but a token without a user needs one', async (t) => {
