@@ -27,6 +27,8 @@ import { LastValues } from './last-values.js'
 const floorRetentions = 3
 /** The number of channels that one sweep checks. The next sweep continues where the last one stopped. */
 const sweepCount = 4000
+/** How many of them one step checks. Each takes several cache misses, so all at once would delay messages. */
+export const sweepCountPerStep = 500
 /**
  * Called whenever an internal presence channel changes, which holds either a user's lease on a room or a room's member
  * list. `isRetained` is false if the channel no longer has a message.
@@ -648,7 +650,8 @@ export class Channels extends ChannelRegistry {
     }
 
     this.#sweep ??= this.all()
-    for (; this.#sweepLeft > 0 && this.usage.eviction.mayContinue(); this.#sweepLeft--) {
+    const leftForLater = Math.max(0, this.#sweepLeft - sweepCountPerStep)
+    for (; this.#sweepLeft > leftForLater && this.usage.eviction.mayContinue(); this.#sweepLeft--) {
       const channel: Channel | undefined = this.#interrupted ?? this.#sweep.next().value
       this.#interrupted = undefined
       if (!channel) {
@@ -671,6 +674,7 @@ export class Channels extends ChannelRegistry {
       this.dropIfUnused(channel)
       this.chargeFloors(channel)
     }
+    if (this.#sweepLeft > 0) this.usage.eviction.isBehind = true
   }
 
   /**

@@ -9,6 +9,7 @@ import type { Moves } from '../../core/balancer.js'
 import { type Limit, NodeError } from '../../shared/errors.js'
 import { plainAddress } from '../runtime/address.js'
 import { AlignedInterval } from '../runtime/clock.js'
+import { visitInSlices } from '../runtime/fair-slices.js'
 import { listenOnOtherAddresses, ownPort } from '../runtime/listening.js'
 import { acceptBufferedSockets, setBacklog } from '../runtime/socket-internals.js'
 import type { Tls } from '../runtime/tls.js'
@@ -81,10 +82,10 @@ export class HttpServer {
   moved = 0
   #pollCounts: { readonly ms: number; count: number }[] = []
   /**
-   * The connections on which a client may be long polling. `#listPolling` removes those that have since closed or
+   * The connections on which a client may be long polling. `#visitPolling` removes those that have since closed or
    * switched to SSE or WebSocket.
    */
-  #httpProtocols: HttpProtocol[] = []
+  readonly #httpProtocols = new Set<HttpProtocol>()
   readonly #server: Server
   /** Further servers for the other IP addresses of the host name. They pass their connections to `#server`. */
   #otherServers: readonly Server[] = []
@@ -256,7 +257,7 @@ export class HttpServer {
     const connection = this.connections.open(socket, address, create)
     connection.exceededLimit = limit
     if (tcp) this.connections.socketBuffers.add(connection.buffers, tcp)
-    this.#httpProtocols.push(connection.protocol as HttpProtocol)
+    this.#httpProtocols.add(connection.protocol as HttpProtocol)
     return connection.protocol as HttpProtocol
   }
 
@@ -265,7 +266,7 @@ export class HttpServer {
     const { counters, publishRate } = this.context
     this.connections.check(nowMs)
     // This call is needed only for its side effect, which is to forget closed connections.
-    this.#listPolling()
+    this.#visitPolling(nowMs)
     counters.expire(nowMs)
     counters.checkDescriptors()
     publishRate.expire()
@@ -352,18 +353,22 @@ export class HttpServer {
     const countedMs = this.#pollCounts.at(-1)?.ms ?? -recountMs
     if (ms - countedMs >= recountMs) {
       this.#pollCounts = this.#pollCounts.filter((each) => ms - each.ms < peakMs)
-      this.#pollCounts.push({ ms, count: this.#listPolling().length })
+      const latest = { ms, count: 0 }
+      this.#pollCounts.push(latest)
+      this.#visitPolling(ms, () => latest.count++)
     }
     const peakPolls = Math.max(0, ...this.#pollCounts.map(({ count }) => count))
     return this.pushRegistry.openCount + peakPolls
   }
 
-  /** Returns the connections on which a client is long polling, and forgets those that no longer speak HTTP. */
-  #listPolling(): readonly HttpProtocol[] {
-    const nowMs = performance.now()
-    const speaksHttp = (each: HttpProtocol): boolean => !each.connection.ended && each.connection.protocol === each
-    this.#httpProtocols = this.#httpProtocols.filter(speaksHttp)
-    return this.#httpProtocols.filter((each) => each.isPolling(nowMs))
+  /** Calls `onPolling` for each connection on which a client is long polling. Forgets those that no longer speak HTTP. */
+  #visitPolling(nowMs: number, onPolling?: () => void): void {
+    const visit = (protocol: HttpProtocol): void => {
+      const speaksHttp = !protocol.connection.ended && protocol.connection.protocol === protocol
+      if (!speaksHttp) this.#httpProtocols.delete(protocol)
+      else if (protocol.isPolling(nowMs)) onPolling?.()
+    }
+    visitInSlices(this.#httpProtocols, visit, this.context.workQueue)
   }
 
   /**
@@ -375,7 +380,7 @@ export class HttpServer {
     if (pushConnections + polls === 0 || this.context.workQueue.refusesSubscribers) return
     const leaving = [
       ...pickOldest([...this.pushRegistry.connections], pushConnections),
-      ...pickOldest(this.#listPolling(), polls),
+      ...pickOldest([...this.#httpProtocols], polls),
     ]
     if (leaving.length === 0) return
 

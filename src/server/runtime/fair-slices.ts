@@ -7,6 +7,9 @@
 /** How many items of one principal count as the node's own work. */
 export const maxFreeItems = 100
 
+/** How many items one task of `visitInSlices` visits. */
+export const itemsPerVisit = 512
+
 export interface Slice<Item> {
   /** Who is charged for these items. Undefined if they are the node's own work. */
   readonly principal: string | undefined
@@ -40,4 +43,18 @@ export const sliceFairly = <Item>(
     for (let at = 0; at < group.length; at += size) slices.push({ principal, items: group.slice(at, at + size) })
   }
   return slices
+}
+
+/** Calls `visit` for the first items immediately, and for any others in short tasks of the node's own work. */
+export const visitInSlices = <Item>(
+  items: Iterable<Item>,
+  visit: (item: Item) => void,
+  queue: { defer(work: () => void): void },
+): void => {
+  const all = [...items]
+  const visitFrom = (at: number): void => {
+    for (const item of all.slice(at, at + itemsPerVisit)) visit(item)
+  }
+  visitFrom(0)
+  for (let at = itemsPerVisit; at < all.length; at += itemsPerVisit) queue.defer(() => visitFrom(at))
 }

@@ -7,6 +7,7 @@ import type { Socket } from 'node:net'
 import { Readable } from 'node:stream'
 import type { Limit } from '../../../shared/errors.js'
 import { Quota, SharedLimit } from '../../../shared/quota.js'
+import { visitInSlices } from '../../runtime/fair-slices.js'
 import { type Output, toWritable } from '../../runtime/rope.js'
 import { BufferedSocket, readFrom } from '../../runtime/socket-internals.js'
 import { openTcpBuffers } from '../../runtime/tcp-buffers.js'
@@ -597,14 +598,15 @@ export class Connections {
    * moment.
    */
   check(nowMs: number): void {
-    for (const connection of this) {
-      if (!connection.isLate(nowMs) || this.#expiring.has(connection)) continue
+    const expireIfLate = (connection: Connection): void => {
+      if (!connection.isLate(nowMs) || this.#expiring.has(connection)) return
       this.#expiring.add(connection)
       this.workQueue.defer(() => {
         this.#expiring.delete(connection)
         connection.expire()
       }, connection.charges.principal)
     }
+    visitInSlices(this, expireIfLate, this.workQueue)
   }
 
   /** Closes idle connections now, and every other one after its response. Resolves when no connection is left. */

@@ -11,7 +11,7 @@ import { LamportOrderedLog } from '../../../../src/core/log/lamport-ordered-log.
 import { costs } from '../../../../src/core/memory/usage.js'
 import { coreDefaults } from '../../../../src/core/options.js'
 import { maintenanceLimits } from '../../../../src/core/retention/channel-registry.js'
-import { Channels } from '../../../../src/core/retention/channels.js'
+import { Channels, sweepCountPerStep } from '../../../../src/core/retention/channels.js'
 import { compare } from '../../../support/compare.js'
 import { message, nodeId } from '../../../support/single-node.js'
 import { blockOn, TestStore, times } from '../channels/test-store.js'
@@ -368,14 +368,16 @@ t.test('a discarded log loses its records and keys over several steps, and leave
   t.end()
 })
 
-t.test('a sweep checks a limited number of channels, and a step that only continues it checks no more', (t) => {
+t.test('a sweep checks a limited number of channels, over several steps', (t) => {
   const store = new TestStore()
   const { channels } = store
   const leave = store.wait('left')
   for (let i = 0; i < 4100; i++) channels.getOrCreate('main', `${i}`)
   channels.sweep(0)
+  t.equal(store.names.length, 4102 - sweepCountPerStep)
+  t.ok(channels.usage.eviction.isBehind, 'the rest of the sweep is due immediately')
   leave()
-  channels.sweep(0, false)
+  for (let i = 0; i < 4100 / sweepCountPerStep; i++) channels.sweep(0, false)
   t.equal(store.names.length, 102)
   channels.sweep(0)
   t.strictSame(store.names, [], 'the next sweep also removes a channel that was left behind its position')

@@ -4,6 +4,7 @@ import type { Effect } from '../../../../src/core/step.js'
 import type { Connection } from '../../../../src/server/http/connections/connection.js'
 import { httpDefaults } from '../../../../src/server/http/limits.js'
 import type { ResultHandler } from '../../../../src/server/http/node-handle.js'
+import { itemsPerVisit } from '../../../../src/server/runtime/fair-slices.js'
 import { empty } from '../../../support/fake-node.js'
 import { get, openPort, poll, post, publish, rest } from './in-memory.js'
 
@@ -199,6 +200,19 @@ test('polling clients count as subscribers between their polls, and by their rec
     await pass(ms)
     t.equal(server.subscribers, count)
   }
+})
+
+test('many connections are counted and timed out over several turns', async (t) => {
+  const { server, connect, clock, pass } = openPort(t, { checkMs: 600_000, maxConnectionsPerAddress: 2000 })
+  const count = itemsPerVisit + 1
+  await Promise.all(Array.from({ length: count }, () => connect().send(poll())))
+  const silent = connect()
+  await pass(headerTimeoutMs)
+  t.equal(server.subscribers, itemsPerVisit)
+  server.connections.check(clock.ms)
+  await pass(0)
+  t.equal(server.subscribers, count)
+  t.strictSame(silent.statuses, [408])
 })
 
 test("the oldest client is moved, and a proxy's connection is as old as its request", async (t) => {
