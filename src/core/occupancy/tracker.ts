@@ -120,6 +120,11 @@ export class OccupancyTracker {
     })
   }
 
+  /** True if this is the oldest running process that has offered to send webhooks. Only that process sends them. */
+  get isSender(): boolean {
+    return this.table.listSenders()[0] === this.self
+  }
+
   /** Lists this process among the nodes that can send webhooks. The listing stays until the process stops. */
   offerToSend(): void {
     const key = `${senders}\0${senders}`

@@ -3,6 +3,7 @@
 import type { Scope } from './leases.js'
 import type { OccupancyTable } from './table.js'
 import type { OccupancyTracker } from './tracker.js'
+import { bodyRefusals, computeBackoffMs, limitRetryAfter } from './webhook-backoff.js'
 
 /**
  * The limits of webhook requests:
@@ -13,8 +14,6 @@ import type { OccupancyTracker } from './tracker.js'
  * - `intervalMs`: the pause after all changes have been sent. It saves requests, which cost money on serverless
  *   platforms.
  * - `workPerTurn`: the maximum number of buckets and names that one call of `next` examines.
- * - `firstRetryMs`, `maxRetryMs`: the pause after a failed request, which doubles with each failure.
- * - `maxRetryAfterMs`: the longest `Retry-After` that is heeded in full.
  * - `versionLength`: the longest stored version that an endpoint may name, without the numbers that senders append.
  */
 export const webhookLimits = {
@@ -23,9 +22,6 @@ export const webhookLimits = {
   smallerForMs: 30_000,
   intervalMs: 1000,
   workPerTurn: 5000,
-  firstRetryMs: 1000,
-  maxRetryMs: 30_000,
-  maxRetryAfterMs: 60_000,
   versionLength: 256,
 }
 
@@ -88,9 +84,6 @@ interface Term {
  */
 const conflict = 409
 
-/** The HTTP statuses with which servers and firewalls refuse a body for its size or its content. */
-export const bodyRefusals = new Set([400, 403, 413])
-
 export class WebhookFeed {
   /** True if this is the oldest running node that can send webhooks. */
   isSender = false
@@ -135,7 +128,7 @@ export class WebhookFeed {
 
   /** Records the outcome of the last request. */
   settle({ status, retryAfterMs = 0, storedVersion = '' }: WebhookResponse, nowMs: number): void {
-    const { firstRetryMs, maxRetryMs, maxRetryAfterMs, smallerBytes, smallerForMs } = webhookLimits
+    const { smallerBytes, smallerForMs } = webhookLimits
     const term = this.#term
     this.#isPosting = false
     this.refusedBatch = undefined
@@ -145,7 +138,7 @@ export class WebhookFeed {
       return
     }
 
-    this.#dueMs = Math.max(this.#dueMs, nowMs + Math.min(retryAfterMs, maxRetryAfterMs))
+    this.#dueMs = Math.max(this.#dueMs, nowMs + limitRetryAfter(retryAfterMs))
     if (term?.batch && bodyRefusals.has(status)) {
       if (term.batch.count > 1) {
         // Try at most half the size. That is not a failure yet, so it needs no backoff.
@@ -161,7 +154,7 @@ export class WebhookFeed {
       this.#endTerm(nowMs)
       this.#recordStoredVersion(storedVersion)
     }
-    const backoffMs = Math.min(maxRetryMs, firstRetryMs * 2 ** this.failures)
+    const backoffMs = computeBackoffMs(this.failures)
     this.failures++
     this.#dueMs = Math.max(this.#dueMs, nowMs + backoffMs)
   }
@@ -187,7 +180,7 @@ export class WebhookFeed {
    * webhooks since the last call, and the occupancy table is settled.
    */
   #continuesTerm(nowMs: number): boolean {
-    const { table, times, self } = this.tracker
+    const { table, times } = this.tracker
     const candidates = table.listSenders()
     const hasNewcomer = candidates.some((id) => !this.#candidates.includes(id))
     // Use the heartbeat time from the previous call. After a pause of this process, a new heartbeat may already have
@@ -195,7 +188,7 @@ export class WebhookFeed {
     const wasSilent = nowMs - this.#echoMs >= times.silenceMs
     this.#candidates = candidates
     this.#echoMs = table.echoMs
-    this.isSender = candidates[0] === self
+    this.isSender = this.tracker.isSender
     if (!this.isSender) this.failures = 0
     return this.isSender && !hasNewcomer && !wasSilent && table.isSettled(nowMs)
   }

@@ -1,6 +1,7 @@
 // Posts the messages of one tenant, in order and one request at a time. README.md has the rules.
 import { setImmediate as nextTurn, setTimeout as sleep } from 'node:timers/promises'
-import { bodyRefusals, webhookLimits } from '../../core/occupancy/webhook-feed.js'
+import { bodyRefusals, computeBackoffMs, limitRetryAfter } from '../../core/occupancy/webhook-backoff.js'
+import { webhookLimits } from '../../core/occupancy/webhook-feed.js'
 import type { Delivery } from '../../core/step.js'
 import { getErrorMessage } from '../../shared/error-message.js'
 import type { Report } from '../../shared/report.js'
@@ -135,7 +136,7 @@ export class MessageFeed {
     const mayBeTooLarge = messages.length > 1 && bodyRefusals.has(status)
     const alone = messages.length === 1 && !outages.has(status) ? messages[0] : undefined
     if (!mayBeTooLarge) this.#backOff({ reason, id: alone?.id }, alone?.channel)
-    this.#pauseMs = Math.max(this.#pauseMs, Math.min(retryAfterMs, webhookLimits.maxRetryAfterMs))
+    this.#pauseMs = Math.max(this.#pauseMs, limitRetryAfter(retryAfterMs))
   }
 
   /** Logs the first failure, and each message that fails on its own. */
@@ -143,7 +144,7 @@ export class MessageFeed {
     const isNew = !this.failure || (failure.id !== undefined && failure.id !== this.failure.id)
     if (isNew) this.context.report({ event: 'webhook_failed', detail: { ...failure, tenant: this.tenant, channel } })
     this.failure = failure
-    this.#pauseMs = Math.min(webhookLimits.maxRetryMs, webhookLimits.firstRetryMs * 2 ** this.#failures)
+    this.#pauseMs = computeBackoffMs(this.#failures)
     this.#failures++
   }
 }

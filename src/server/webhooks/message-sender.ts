@@ -56,8 +56,8 @@ export class MessageSender {
   }
 
   get isSender(): boolean {
-    const { table, self } = this.context.tracker
-    return !this.#isClosed && table.isCurrent(clock.now().ms) && table.listSenders()[0] === self
+    const { tracker } = this.context
+    return !this.#isClosed && tracker.table.isCurrent(clock.now().ms) && tracker.isSender
   }
 
   /** The warning for `carillon doctor`. Only the log names tenants and channels, because the admin port is open. */

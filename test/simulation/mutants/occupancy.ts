@@ -85,14 +85,14 @@ export const occupancyMutants: Mutants = {
   },
   /** `Retry-After` delays the next request. */
   webhookDelay: {
-    file: 'core/occupancy/webhook-feed.ts',
-    edits: [['Math.min(retryAfterMs, maxRetryAfterMs)', '0']],
+    file: 'core/occupancy/webhook-backoff.ts',
+    edits: [['Math.min(retryAfterMs, backoffLimits.maxRetryAfterMs)', '0']],
     caughtBy: 'webhookRetryAfter',
   },
   /** `Retry-After` counts for at most a minute. */
   webhookDelayMax: {
-    file: 'core/occupancy/webhook-feed.ts',
-    edits: [['Math.min(retryAfterMs, maxRetryAfterMs)', 'retryAfterMs']],
+    file: 'core/occupancy/webhook-backoff.ts',
+    edits: [['Math.min(retryAfterMs, backoffLimits.maxRetryAfterMs)', 'retryAfterMs']],
     caughtBy: 'webhookRetryAfter',
   },
 }

@@ -5,6 +5,7 @@ import { once } from 'node:events'
 import { writeFileSync } from 'node:fs'
 import { createServer, type ServerResponse } from 'node:http'
 import tap, { type Test, test } from 'tap'
+import { backoffLimits } from '../../../../src/core/occupancy/webhook-backoff.js'
 import { WebhookFeed, webhookLimits } from '../../../../src/core/occupancy/webhook-feed.js'
 import { connect } from '../../../../src/sdk/client/index.js'
 import type { NodeRuntime } from '../../../../src/server/node/node.js'
@@ -19,7 +20,8 @@ import { unhurried } from '../../../support/unhurried.js'
 import { until } from '../../../support/until.js'
 import { makeSecret, quickOccupancy, startEndpoint } from '../../../support/webhooks.js'
 
-Object.assign(webhookLimits, { firstRetryMs: 20, maxRetryMs: 20, intervalMs: 20 })
+Object.assign(backoffLimits, { firstRetryMs: 20, maxRetryMs: 20 })
+Object.assign(webhookLimits, { intervalMs: 20 })
 Object.assign(postLimits, { timeoutMs: 123_456, connectionMs: 200 })
 
 const subscribe = (t: Test, { url }: NodeRuntime, channel: string): Promise<void> => {

@@ -3,6 +3,7 @@
 
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import tap, { type Test, test } from 'tap'
+import { backoffLimits } from '../../../../src/core/occupancy/webhook-backoff.js'
 import { webhookLimits } from '../../../../src/core/occupancy/webhook-feed.js'
 import type { Effect } from '../../../../src/core/step.js'
 import { signToken } from '../../../../src/index.js'
@@ -29,7 +30,7 @@ import { unhurried } from '../../../support/unhurried.js'
 import { until } from '../../../support/until.js'
 import { quickOccupancy } from '../../../support/webhooks.js'
 
-Object.assign(webhookLimits, { firstRetryMs: 5, maxRetryMs: 5 })
+Object.assign(backoffLimits, { firstRetryMs: 5, maxRetryMs: 5 })
 Object.assign(senderLimits, { checkMs: 20, maxTenants: 3 })
 tap.jobs = 4
 
