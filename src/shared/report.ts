@@ -120,6 +120,8 @@ export const reportLevels = {
   config_mismatch: 'warn',
   /** Tokens are dated ahead of this node's clock. Revocations allow for that. */
   signer_clock_ahead: 'warn',
+  /** The kernel refuses the socket `option`, as a sandbox may. Clients that do not read can then fill the container's memory. */
+  socket_buffers_unbounded: 'warn',
   /** The default state file is new, but there are others. If one is this node's, pass it as `--state-file`. */
   state_file_new: 'warn',
   /** By this node's clock, the state file was saved over a year ago, or in the future. `reason` says what to check. */

@@ -1,9 +1,11 @@
 // How long a light user's messages take beside heavy users, each time next to a control without them.
 import { once } from 'node:events'
+import { dlopen } from 'node:ffi'
 import type { Socket } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { test } from 'tap'
 import { signToken } from '../../src/sdk/token/index.js'
+import { findDescriptor } from '../../src/server/runtime/socket-internals.js'
 import { openTcpBuffers } from '../../src/server/runtime/tcp-buffers.js'
 import { missing } from '../../src/shared/missing.js'
 import { apiKey, ContainerNode, containerEnv, inLanes } from '../support/container-node.js'
@@ -64,11 +66,25 @@ test('users with seven SSE connections each do not read 4.5 MB', async (t) => {
   t.notOk(light.destroyed)
 })
 
+/** Keeps a client's receive buffer at Linux's initial 128 KiB. Otherwise the kernel enlarges it, which no server can see. */
+const fixReceiveBuffer = (socket: Socket): Socket => {
+  const { functions } = dlopen(null, {
+    setsockopt: { arguments: ['i32', 'i32', 'i32', 'pointer', 'u32'], return: 'i32' },
+  })
+  const [SOL_SOCKET, SO_RCVBUF] = [1, 8]
+  // The kernel doubles the value.
+  const result = functions.setsockopt(findDescriptor(socket), SOL_SOCKET, SO_RCVBUF, Int32Array.of(2 ** 16), 4)
+  if (result !== 0) throw new Error('SO_RCVBUF was refused')
+  return socket
+}
+
 test('a client reads 200 kB/s, and is sent 1 MB/s of ephemeral messages for 5 s', async (t) => {
   const node = await ContainerNode.start(t, { mib: 1024, hasTls: false })
   const readers = {
     SSE: await node.openUnreadHistory('ann', 'cursors'),
     WebSocket: (await node.subscribe('bob', ['cursors'])) ?? missing(),
+    'SSE with a fixed receive buffer': fixReceiveBuffer(await node.openUnreadHistory('carol', 'cursors')),
+    'WebSocket with a fixed receive buffer': fixReceiveBuffer((await node.subscribe('dave', ['cursors'])) ?? missing()),
   }
   for (const socket of Object.values(readers)) {
     socket.pause()
@@ -83,8 +99,10 @@ test('a client reads 200 kB/s, and is sent 1 MB/s of ephemeral messages for 5 s'
     await sleep(Math.max(0, startMs + 10 * n - performance.now()))
   }
 
-  t.comment(`the node's kernel holds ${Math.round(node.socketMib * 1024)} KiB for both`)
-  t.comment(`the SSE client's own kernel holds ${Math.round(openTcpBuffers().measure(readers.SSE).bytes / 1024)} KiB`)
+  t.comment(`the node's kernel holds ${Math.round(node.socketMib * 1024)} KiB for all`)
+  t.comment(
+    `the SSE client's own kernel holds ${Math.round(openTcpBuffers(() => {}).measure(readers.SSE).bytes / 1024)} KiB`,
+  )
   const sentMs = performance.now()
   const arrivals = Object.entries(readers).map(async ([transport, socket]) => {
     await Promise.race([whenReceived(socket, 'ordinary'), once(socket, 'close')])

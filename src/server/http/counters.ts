@@ -58,7 +58,7 @@ export class Counters {
 
   constructor(
     private readonly everyMs: number,
-    private readonly report: (report: Report) => void,
+    readonly report: (report: Report) => void,
   ) {}
 
   /** Counts an error response, and logs it if the client has caused it or a limit was reached. */

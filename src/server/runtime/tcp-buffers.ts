@@ -2,6 +2,7 @@
 // library. On other systems than Linux, the buffers have no limit and always seem empty.
 import type { Socket } from 'node:net'
 import { refuseOption } from '../../shared/errors.js'
+import type { Report } from '../../shared/report.js'
 import { findDescriptor } from './socket-internals.js'
 
 export interface TcpUsage {
@@ -27,6 +28,12 @@ const SO_MEMINFO = 55
 const IPPROTO_TCP = 6
 const TCP_INFO = 11
 const TCP_NOTSENT_LOWAT = 25
+
+const optionNames = new Map([
+  [SO_MEMINFO, 'SO_MEMINFO'],
+  [TCP_INFO, 'TCP_INFO'],
+  [TCP_NOTSENT_LOWAT, 'TCP_NOTSENT_LOWAT'],
+])
 
 /** The byte offsets of `SK_MEMINFO_RMEM_ALLOC` and `SK_MEMINFO_WMEM_QUEUED`, and the size up to the last of them. */
 const memoryInfo = { receiveAt: 0, sendAt: 20, size: 24 }
@@ -57,26 +64,44 @@ class LinuxTcpBuffers implements TcpBuffers {
   readonly #valuePointer = this.#ffi.getRawPointer(this.#value)
   readonly #sizePointer = this.#ffi.getRawPointer(this.#size.buffer)
 
+  #hasFailed = false
+
+  constructor(private readonly report: (report: Report) => void) {}
+
   limitUnsent(socket: Socket, bytes: number): void {
+    const descriptor = findDescriptor(socket)
+    const { setsockopt } = this.#library.functions
     this.#words[0] = bytes
-    this.#library.functions.setsockopt(findDescriptor(socket), IPPROTO_TCP, TCP_NOTSENT_LOWAT, this.#valuePointer, 4)
+    const result = setsockopt(descriptor, IPPROTO_TCP, TCP_NOTSENT_LOWAT, this.#valuePointer, 4)
+    if (result !== 0) this.#reportFailure(socket, TCP_NOTSENT_LOWAT)
   }
 
   measure(socket: Socket): TcpUsage {
-    const descriptor = findDescriptor(socket)
-    this.#readOption(descriptor, SOL_SOCKET, SO_MEMINFO, memoryInfo.size)
+    this.#readOption(socket, SOL_SOCKET, SO_MEMINFO, memoryInfo.size)
     const bytes = this.#wordAt(memoryInfo.receiveAt) + this.#wordAt(memoryInfo.sendAt)
     if (bytes === 0) return noUsage
 
-    this.#readOption(descriptor, IPPROTO_TCP, TCP_INFO, tcpInfo.size)
+    this.#readOption(socket, IPPROTO_TCP, TCP_INFO, tcpInfo.size)
     return { bytes, ackedBytes: Number(this.#longs[tcpInfo.ackedAt / 8]), unsentBytes: this.#wordAt(tcpInfo.unsentAt) }
   }
 
-  /** Reads an option into `#value`. That stays zero if the socket has closed. */
-  #readOption(descriptor: number, level: number, name: number, size: number): void {
+  /** Reads an option into `#value`. That stays zero if the call fails. */
+  #readOption(socket: Socket, level: number, name: number, size: number): void {
     this.#words.fill(0)
     this.#size[0] = size
-    this.#library.functions.getsockopt(descriptor, level, name, this.#valuePointer, this.#sizePointer)
+    const { getsockopt } = this.#library.functions
+    const result = getsockopt(findDescriptor(socket), level, name, this.#valuePointer, this.#sizePointer)
+    if (result !== 0) this.#reportFailure(socket, name)
+  }
+
+  /**
+   * Reports the first failure, because the bounds on unread data do not hold without these calls. A sandbox may lack an
+   * option. Failures are normal for a socket that has closed, and for one that does not use TCP.
+   */
+  #reportFailure(socket: Socket, name: number): void {
+    if (this.#hasFailed || findDescriptor(socket) < 0 || socket.localPort === undefined) return
+    this.#hasFailed = true
+    this.report({ event: 'socket_buffers_unbounded', detail: { option: optionNames.get(name) } })
   }
 
   #wordAt(offset: number): number {
@@ -84,5 +109,5 @@ class LinuxTcpBuffers implements TcpBuffers {
   }
 }
 
-export const openTcpBuffers = (): TcpBuffers =>
-  process.platform === 'linux' ? new LinuxTcpBuffers() : { limitUnsent() {}, measure: () => noUsage }
+export const openTcpBuffers = (report: (report: Report) => void): TcpBuffers =>
+  process.platform === 'linux' ? new LinuxTcpBuffers(report) : { limitUnsent() {}, measure: () => noUsage }

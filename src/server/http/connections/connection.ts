@@ -497,7 +497,12 @@ export class Connections {
     clientPort?: Connections,
   ) {
     this.#accepted = clientPort ? clientPort.#accepted : new SharedLimit(Number.POSITIVE_INFINITY, 1)
-    this.socketBuffers = clientPort?.socketBuffers ?? new SocketBuffers(options, openTcpBuffers())
+    this.socketBuffers =
+      clientPort?.socketBuffers ??
+      new SocketBuffers(
+        options,
+        openTcpBuffers((report) => counters.report(report)),
+      )
     this.accountPrefix = clientPort ? 'health ' : ''
     this.requestMemory = new Quota(options.maxRequestMemoryBytes, { maxTenantShare: 100 * maxClientShare })
     const all = this.#all
