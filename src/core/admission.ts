@@ -443,11 +443,12 @@ export class Admission {
 
     // Revocations and purges have their own memory limits. Otherwise a user could prevent them by filling the node's
     // memory.
-    if (kindOf(tenant) === 'revocations' || isMarkerName(channel)) {
-      const added = splitAll(messages).filter((each) => !channels.find(tenant, each.channel)?.hasValue)
-      const refusal = isMarkerName(channel)
-        ? channels.purges.checkCapacity(added)
-        : channels.usage.revocations.checkCapacity(added, splitAll(messages).some(isBan))
+    const listAdded = () => splitAll(messages).filter((each) => !channels.findValue(tenant, each.channel))
+    if (kindOf(tenant) === 'revocations')
+      return channels.usage.revocations.checkCapacity(listAdded(), splitAll(messages).some(isBan))
+    if (isMarkerName(channel)) {
+      const added = listAdded()
+      const refusal = channels.purges.checkCapacity(added)
       if (refusal) return refusal
       // Create the channels now, because a record becomes a last value only if its channel exists. A refused request
       // must create none, because these channels count towards no other quota.

@@ -439,11 +439,12 @@ export class Engine {
     const extraHeapBytes = Math.max(0, eviction.total.heap - messages * costs.message)
     const pageBytes = pages?.bytes ?? 0
     const dedupBytes = (dedupQuotas.keys.used + dedupQuotas.producers.used) * costs.keyHeap
+    const revocationBytes = this.revocations.count * costs.revocation + this.revocations.nameBytes
     return {
       retainedBytes: eviction.total.bytes + eviction.stagedBytes,
       tableBytes: recordStores.reduce((sum, { tableBytes }) => sum + tableBytes, 0),
       contentBytes: recordStores.reduce((sum, { arena }) => sum + arena.residentBytes, extraHeapBytes + pageBytes),
-      clientBytes: memory.used + dedupBytes + this.revocations.heapBytes + this.#ephemeral.bytes,
+      clientBytes: memory.used + dedupBytes + revocationBytes + this.#ephemeral.bytes,
       heavySubscriberBytes,
       heavyPublisherBytes: heavyPublisher.measure(),
     }

@@ -11,8 +11,9 @@ import type { Mutable } from '../log/record.js'
 import type { ChannelRef, Entry, OriginLog, RecordStore } from '../log/record-store.js'
 import type { GapReason, Subscriber } from '../step.js'
 import { Glob } from './glob.js'
+import { hashText } from './hash-text.js'
 import { plainName } from './names.js'
-import { hashText, type Retention, retainsOnlyNewest } from './retention-rules.js'
+import { type Retention, retainsOnlyNewest } from './retention-rules.js'
 import { RingBuffer } from './ring-buffer.js'
 
 /**

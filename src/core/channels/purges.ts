@@ -70,7 +70,8 @@ type MarkerRecord = Pick<Entry, 'tenant' | 'channel' | 'lastValue'> & Partial<Pi
 const full: Refusal = {
   code: 'quota_exceeded',
   limit: 'purges',
-  reason: 'the quota of this caller for purges is full: use fewer and broader patterns, or raise the heap size',
+  reason:
+    'the quota of this caller for purges is full: use fewer and broader patterns, or raise --max-memory and the heap size',
 }
 
 const keyOf = (tenant: string, prefix: string, isPattern = false): string =>

@@ -4,6 +4,7 @@ import { missing } from '../../shared/missing.js'
 import type { MergedFloor } from '../log/floors.js'
 import type { CoreOptions } from '../options.js'
 import { Glob } from './glob.js'
+import { hashText } from './hash-text.js'
 import { isMarkerName, isPatternName, isPresenceName, kindOf, plainName, targetOf } from './names.js'
 import { revocationLimits } from './revocations.js'
 
@@ -74,13 +75,6 @@ export const longestAgeMs = (texts: readonly string[]): number =>
 /** Returns the longest lifetime of last values in these rules, or 0 if there is none. */
 export const longestValueLifetimeMs = (texts: readonly string[]): number =>
   Math.max(0, ...parseRules(texts).map((rule) => valueLifetimeOf(rule) ?? 0))
-
-/** Returns a 32-bit hash of a text, with the prime of FNV-1a. Nodes compare the results, so it must not change. */
-export const hashText = (text: string): number => {
-  let hash = 1
-  for (const character of text) hash = Math.imul(hash ^ character.charCodeAt(0), 0x01000193)
-  return hash
-}
 
 /**
  * Finds the retention rule of each channel. A channel is *long-lived* if its messages may get older than

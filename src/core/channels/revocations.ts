@@ -1,14 +1,25 @@
 // Tracks which users are banned, revoked, or removed from channels, and decides which credentials that covers. Each
 // revocation is stored as a last value in a hidden tenant, so it is replicated to every node and survives rolling
-// restarts like any other last value. This file indexes the revocations by user.
+// restarts like any other last value. This file indexes the revocations by user, and
+// `revocation-table.ts` stores them.
 
 import type { Refusal } from '../../shared/errors.js'
+import { missing } from '../../shared/missing.js'
 import { SharedLimit } from '../../shared/quota.js'
 import type { NewMessage } from '../log/record.js'
-import type { Entry } from '../log/record-store.js'
-import { binarySearch } from './binary-search.js'
-import { Glob } from './glob.js'
-import { isPatternName, isPresenceName, patternName, plainName, presencePrefix, revocationTenant } from './names.js'
+import type { Entry, RecordStore } from '../log/record-store.js'
+import { hashText } from './hash-text.js'
+import { revocationTenant } from './names.js'
+import { RevocationBucket } from './revocation-bucket.js'
+import {
+  formatChannel,
+  keyPrefixes,
+  parseChannel,
+  type RevocationNames,
+  type RevocationRow,
+  type RevocationTable,
+  type RowFields,
+} from './revocation-table.js'
 
 /** The placeholder tenant name that marks a revocation as applying to all tenants. */
 export const allTenants = '*'
@@ -35,7 +46,7 @@ export const revocationLimits = {
   banReserve: 0.05,
   /**
    * The most removals of one user beneath a requested pattern whose times are compared with a token. Beyond that, the
-   * pattern needs a token that is newer than all removals of the user.
+   * pattern needs a token that is newer than all revocations in the user's bucket.
    */
   maxCompared: 10_000,
 }
@@ -44,18 +55,7 @@ export const revocationLimits = {
  * A revocation of tokens, or a ban. The two kinds are stored as separate last values, so that revoking tokens at one
  * node cannot overwrite a ban made at another node.
  */
-export interface Revocation {
-  readonly kind: 'tokens' | 'ban'
-  readonly tenant: string
-  readonly user: string
-  /**
-   * What the user is removed from, or undefined for all channels. A revocation with a target is called a *removal*.
-   * - A channel such as `doc:7` also stands for `doc:7:*`.
-   * - A `patternName` must end in its only `*`.
-   *
-   * Each of these channels also stands for its presence room.
-   */
-  readonly target?: string | undefined
+export interface Revocation extends RevocationNames {
   /** When the revocation was made, in milliseconds since 1970, by the clock of the signer that is furthest ahead. */
   readonly atMs: number
   /** When the revocation ends, in milliseconds since 1970. The value is 0 for a ban that was lifted. */
@@ -67,13 +67,10 @@ export interface Revocation {
   readonly caller?: string | undefined
 }
 
-export interface StoredRevocation extends Revocation {
-  readonly rowId: number
-  /** The idempotency key of the revocation's record, if it had one. */
-  readonly key: string | undefined
-  /** The value of `Revocations.version` just after the revocation arrived at this node. */
-  readonly version: number
-}
+export interface StoredRevocation extends Revocation, RowFields {}
+
+/** When a revocation was made, by the clock and by the order of arrival. */
+type Dated = Pick<RowFields, 'atMs' | 'version'>
 
 /** The age of a token or a login session. Every revocation covers a credential that has neither field. */
 export interface Credential {
@@ -84,7 +81,7 @@ export interface Credential {
 }
 
 /** True if the credential may have been granted before the revocation was made. */
-export const covers = ({ atMs, version }: StoredRevocation, { issuedMs, checkedVersion }: Credential): boolean => {
+export const covers = ({ atMs, version }: Dated, { issuedMs, checkedVersion }: Credential): boolean => {
   if (checkedVersion !== undefined) return checkedVersion < version
   return issuedMs === undefined || issuedMs <= atMs + revocationLimits.maxSkewMs
 }
@@ -122,7 +119,7 @@ export const computeEndMs = (atMs: number, { lifetimeMs, leewayMs }: TokenLimits
  */
 export const toMessage = ({ kind, tenant, user, target, atMs, untilMs, caller }: Revocation): NewMessage => ({
   tenant: revocationTenant,
-  channel: (target === undefined ? [kind, tenant, user] : [kind, tenant, user, target]).join('\0'),
+  channel: formatChannel({ kind, tenant, user, target }),
   head: '',
   tail: `"atMs":${atMs},"untilMs":${untilMs}}`,
   ...(caller && { publisher: caller }),
@@ -132,17 +129,8 @@ type StoredMessage = Pick<NewMessage, 'tenant' | 'channel' | 'tail' | 'publisher
 
 /** Reads a revocation from its stored message. This is the inverse of `toMessage`. */
 const parse = ({ channel, tail, publisher }: StoredMessage): Revocation => {
-  const [kind, tenant = '', user = '', target] = channel.split('\0')
   const [atMs = 0, untilMs = 0] = tail.toString().match(/\d+/g)?.map(Number) ?? []
-  return {
-    kind: kind === 'ban' ? 'ban' : 'tokens',
-    tenant,
-    user,
-    target,
-    atMs,
-    untilMs,
-    caller: publisher || undefined,
-  }
+  return { ...parseChannel(channel), atMs, untilMs, caller: publisher || undefined }
 }
 
 /**
@@ -177,134 +165,30 @@ const weightOf = ({ channel }: Pick<NewMessage, 'channel'>): number =>
 /** True for the message that stores a ban. */
 export const isBan = ({ channel }: Pick<NewMessage, 'channel'>): boolean => channel.startsWith('ban\0')
 
-const none: readonly StoredRevocation[] = []
+/** Users are spread over 2 ** `bucketBits` buckets, which then hold about 60 revocations each at the highest quota. */
+const bucketBits = 12
+
+/** Returns the number of a user's bucket. Only the high bits of the hash depend on all bits of the name. */
+export const bucketOf = (user: string): number => Math.imul(hashText(user), 0x9e3779b1) >>> (32 - bucketBits)
 
 /** Returns the revocation that was made last, which is the one that a new token must outdate. */
-const latestOf = (revocations: readonly StoredRevocation[]): StoredRevocation | undefined =>
-  revocations.reduce<StoredRevocation | undefined>((a, b) => (a && a.atMs >= b.atMs ? a : b), undefined)
+const latestOf = <Item extends Dated>(revocations: readonly Item[]): Item | undefined =>
+  revocations.reduce<Item | undefined>((a, b) => (a && a.atMs >= b.atMs ? a : b), undefined)
 
-/** The revocations and bans of one user, in all tenants. */
-class UserRevocations {
-  /** The bans, and the revocations for all channels. */
-  whole = none
-  /** The removals, sorted by target. A target has one for each tenant, and briefly also the one that is being replaced. */
-  #removals: StoredRevocation[] = []
-  /** The length of the text before the `*`, for each pattern that the user has been removed from. */
-  prefixLengths: Set<number> | undefined
-  /** The removal with the latest time that this user has had. No other covers a token that this one does not. */
-  latestRemoval: StoredRevocation | undefined
-  /** The highest `version` that any of these revocations has had. */
-  version = 0
-
-  get isEmpty(): boolean {
-    return this.whole.length === 0 && this.#removals.length === 0
-  }
-
-  *[Symbol.iterator](): Generator<StoredRevocation> {
-    yield* this.whole
-    // The caller may be interrupted by steps that change the list.
-    yield* this.#removals.slice()
-  }
-
-  get(target: string | undefined): readonly StoredRevocation[] {
-    if (target === undefined) return this.whole
-    return this.#removals.slice(this.#findStart(target), this.#findEnd(target))
-  }
-
-  /** Returns the index of the first removal whose target does not sort before `text`. */
-  #findStart(text: string): number {
-    return binarySearch(this.#removals.length, (index) => this.#targetAt(index) < text)
-  }
-
-  /** Returns the index after the last removal with this target. */
-  #findEnd(target: string): number {
-    return binarySearch(this.#removals.length, (index) => this.#targetAt(index) <= target)
-  }
-
-  #targetAt(index: number): string {
-    return this.#removals[index]?.target ?? ''
-  }
-
-  remove(target: string | undefined, rowId: number): void {
-    if (target === undefined) {
-      // `filter` reserves space for more items, which a copy does not.
-      this.whole = this.whole.filter((each) => each.rowId !== rowId).slice()
-      return
-    }
-    const offset = this.get(target).findIndex((each) => each.rowId === rowId)
-    if (offset >= 0) this.#removals.splice(this.#findStart(target) + offset, 1)
-  }
-
-  add(revocation: StoredRevocation): void {
-    const { target, atMs, version } = revocation
-    this.version = Math.max(this.version, version)
-    if (target === undefined) {
-      this.whole = this.whole.concat(revocation)
-      return
-    }
-
-    // Most users have one removal, and V8 would reserve 17 slots in an empty array.
-    if (this.#removals.length === 0) this.#removals = [revocation]
-    else this.#removals.splice(this.#findEnd(target), 0, revocation)
-    if (atMs >= (this.latestRemoval?.atMs ?? 0)) this.latestRemoval = revocation
-    if (!isPatternName(target)) return
-    this.prefixLengths ??= new Set()
-    this.prefixLengths.add(plainName(target).length - 1)
-  }
-
-  /** Returns the removals whose target stands for this channel. */
-  #listForChannel(channel: string): StoredRevocation[] {
-    const found = [...this.get(channel)]
-    for (let end = channel.indexOf(':'); end >= 0; end = channel.indexOf(':', end + 1))
-      found.push(...this.get(channel.slice(0, end)))
-    for (const length of this.prefixLengths ?? []) {
-      if (length <= channel.length) found.push(...this.get(patternName(`${channel.slice(0, length)}*`)))
-    }
-    return found
-  }
-
-  /**
-   * Returns the removals whose target begins with `prefix`, or undefined if there are more than `maxCompared`. A pattern
-   * with this text before its first `*` can match a channel of each.
-   */
-  #listBeneath(prefix: string): StoredRevocation[] | undefined {
-    const ranges = [prefix, patternName(prefix)].map((text) => {
-      const isBeforeEnd = (index: number): boolean => this.#targetAt(index).slice(0, text.length) <= text
-      return { start: this.#findStart(text), end: binarySearch(this.#removals.length, isBeforeEnd) }
-    })
-    if (ranges.some(({ start, end }) => end - start > revocationLimits.maxCompared)) return undefined
-    return ranges.flatMap(({ start, end }) => this.#removals.slice(start, end))
-  }
-
-  /**
-   * Returns the removals whose target stands for this channel or room, or for any that this `patternName` can match.
-   * Returns undefined if there are too many.
-   */
-  listFor(channel: string): StoredRevocation[] | undefined {
-    const name = plainName(channel)
-    const prefix = isPatternName(channel) ? new Glob(name).prefix : name
-    const texts = isPresenceName(prefix) ? [prefix, prefix.slice(presencePrefix.length)] : [prefix]
-    const above = texts.flatMap((text) => this.#listForChannel(text))
-    if (prefix === name) return above
-
-    // A pattern such as `pre*` can match the room of every channel.
-    const beneath = (presencePrefix.startsWith(prefix) ? [''] : texts).map((text) => this.#listBeneath(text))
-    return beneath.includes(undefined) ? undefined : above.concat(...(beneath as StoredRevocation[][]))
-  }
-}
+const readRow = (row: RevocationRow): StoredRevocation => ({ ...row.read(), caller: row.value?.publisher || undefined })
 
 const full: Refusal = {
   code: 'quota_exceeded',
   limit: 'revocations',
   reason:
-    'the quota of this caller for revocations is full: lower --max-token-lifetime so that they end sooner, or raise the heap size of the nodes',
+    'the quota of this caller for revocations is full: lower --max-token-lifetime so that they end sooner, or raise --max-memory and the heap size of the nodes',
 }
 
-/** Identifies the last value of a revocation: a later one with the same fields replaces it. */
-export type RevocationKey = Pick<Revocation, 'kind' | 'tenant' | 'user' | 'target'>
-
 export class Revocations {
-  readonly byUser = new Map<string, UserRevocations>()
+  /** The buckets that are not empty, by `bucketOf`. */
+  readonly #buckets = new Map<number, RevocationBucket>()
+  /** One string for each caller, which all its records share. Each request brings another copy. */
+  readonly #callers = new Map<string, string>()
   /** The users that have a new revocation. The shell checks their connections, and empties this set. */
   readonly changed = new Set<string>()
   /**
@@ -316,8 +200,8 @@ export class Revocations {
   version = 0
   /** The number of stored revocations and bans. */
   count = 0
-  /** The memory of their channels and records. It is no part of `Usage.memory`, so that it displaces no users. */
-  heapBytes = 0
+  /** The memory of their names, which lies outside the heap. */
+  nameBytes = 0
   /**
    * Counts the revocations of each caller, and those of admins by tenant. So one backend cannot prevent the revocations
    * of others, even if its permission covers many tenants.
@@ -349,12 +233,16 @@ export class Revocations {
     return this.quota.hasReserveAfter(owner, weight, hasBan ? 0 : revocationLimits.banReserve) ? undefined : full
   }
 
-  /** Indexes the revocation that `entry` stores. The record that it replaces is removed afterwards. */
-  add(entry: StoredMessage & Pick<Entry, 'rowId' | 'dedupKey'>): void {
+  /**
+   * Gives the revocation that `entry` stores a row in `table`, and indexes it. The record that it replaces is removed
+   * afterwards.
+   */
+  add(entry: Entry, table: RevocationTable): void {
     const parsed = parse(entry)
-    const { kind, tenant, user, target, atMs, untilMs, caller } = parsed
+    const { kind, tenant, user, atMs, untilMs, caller } = parsed
     this.count++
     this.quota.add(caller ?? tenant, weightOf(entry))
+    if (caller) entry.publisher = this.#callers.getOrInsert(caller, caller)
 
     // A record is copied when the node that accepted it has died. The copy must disconnect nobody.
     const stored = this.current(parsed)
@@ -367,34 +255,74 @@ export class Revocations {
 
     const version = isCopy ? stored.version : this.version
     const key = kind === 'ban' ? entry.dedupKey?.key : undefined
-    const ofUser = this.byUser.get(user) ?? new UserRevocations()
-    ofUser.add({ kind, tenant, user, target, atMs, untilMs, caller, rowId: entry.rowId, key, version })
-    this.byUser.set(user, ofUser)
+    const row = table.add(entry, { ...parsed, key, version })
+    this.nameBytes += row.sortKeyBytes
+    this.#buckets.getOrInsertComputed(bucketOf(user), () => new RevocationBucket()).add(row)
   }
 
   /** Undoes `add`. */
-  remove(entry: StoredMessage & Pick<Entry, 'rowId'>): void {
-    const { user, caller, tenant, target } = parse(entry)
-    this.count--
+  remove(entry: Entry, table: RevocationTable): void {
+    const row = entry.channelRef as RevocationRow
+    const { user, tenant, caller } = readRow(row)
     this.quota.add(caller ?? tenant, -weightOf(entry))
+    if (caller && this.quota.usedBy(caller) === 0) this.#callers.delete(caller)
 
-    const ofUser = this.byUser.get(user)
-    if (!ofUser) return
-    ofUser.remove(target, entry.rowId)
-    if (ofUser.isEmpty) this.byUser.delete(user)
+    const bucket = this.#findBucket(user) ?? missing()
+    bucket.remove(row)
+    if (bucket.rows.length === 0) this.#buckets.delete(bucketOf(user))
+    this.count--
+    this.nameBytes -= row.sortKeyBytes
+    table.delete(entry)
   }
 
-  /** Returns the stored revocation that a new one with this key would replace. */
-  current({ user, kind, tenant, target }: RevocationKey): StoredRevocation | undefined {
-    const candidates = this.byUser.get(user)?.get(target)
-    return candidates?.find((each) => each.kind === kind && each.tenant === tenant)
+  #findBucket(user: string): RevocationBucket | undefined {
+    return this.count > 0 ? this.#buckets.get(bucketOf(user)) : undefined
+  }
+
+  #listRows(names: RevocationNames): readonly RevocationRow[] {
+    return this.#findBucket(names.user)?.list(keyPrefixes.ofNames(names)) ?? []
+  }
+
+  /** Yields all revocations and bans. Steps of the engine may run meanwhile. */
+  *all(): Generator<StoredRevocation> {
+    for (const { rows } of this.#buckets.values()) {
+      for (const row of rows.slice()) {
+        if (row.value) yield readRow(row)
+      }
+    }
+  }
+
+  /** True if there is any revocation or ban of this user. */
+  hasUser(user: string): boolean {
+    return this.#findBucket(user)?.has(keyPrefixes.ofUser(user)) === true
+  }
+
+  /** Returns a `version` at which all revocations of this user had arrived, or 0 if there are none. */
+  versionOf(user: string): number {
+    return this.hasUser(user) ? (this.#findBucket(user) ?? missing()).version : 0
+  }
+
+  /** Returns a user's bans, and revocations for all channels, in all tenants. */
+  listWhole(user: string): readonly StoredRevocation[] {
+    return this.#findBucket(user)?.list(keyPrefixes.ofWhole(user)).map(readRow) ?? []
+  }
+
+  /** Returns the stored revocation that a new one with these names would replace. */
+  current(names: RevocationNames): StoredRevocation | undefined {
+    const [row] = this.#listRows(names)
+    return row && readRow(row)
+  }
+
+  /** Returns the record of a revocation's channel. On JetStream, a replaced store may still have another. */
+  findRecord(channel: string, records: RecordStore): Entry | undefined {
+    return this.#listRows(parseChannel(channel)).find(({ slab }) => slab.records === records)?.value
   }
 
   /**
    * Returns the revocation of all tokens that have been issued by `wallMs`. It is later than the one that it replaces,
    * and ends no earlier, so that neither a slow clock nor a shorter lifetime can make a token valid again.
    */
-  create({ tenant, user, target }: Omit<RevocationKey, 'kind'>, wallMs: number, limits: TokenLimits): Revocation {
+  create({ tenant, user, target }: Omit<RevocationNames, 'kind'>, wallMs: number, limits: TokenLimits): Revocation {
     const key = { kind: 'tokens', tenant, user, target } as const
     const stored = this.current(key)
     const atMs = Math.max(Math.ceil(wallMs + (limits.aheadMs ?? 0)), (stored?.atMs ?? 0) + 1)
@@ -423,7 +351,7 @@ export class Revocations {
     credential: Credential,
     wallMs: number,
   ): Revocation | undefined {
-    const ofUser = this.byUser.get(user)?.whole ?? none
+    const ofUser = this.listWhole(user)
     if (ofUser.length === 0) return undefined
     const active = ofUser.filter(({ tenant, untilMs, caller }) => {
       if (untilMs <= wallMs) return false
@@ -448,14 +376,16 @@ export class Revocations {
     if (whole) return whole
 
     // The usual case is a credential that is newer than all removals of its user.
-    const ofUser = this.byUser.get(user)
-    if (!ofUser?.latestRemoval) return undefined
-    const latest = { ...ofUser.latestRemoval, version: ofUser.version }
-    if (!covers(latest, credential)) return undefined
+    const bucket = this.#findBucket(user)
+    if (!bucket || !covers(bucket, credential)) return undefined
 
-    const candidates = ofUser.listFor(channel)
-    if (!candidates) return latest
-    const isActive = (each: Revocation): boolean => each.untilMs > wallMs && [tenant, allTenants].includes(each.tenant)
-    return latestOf(candidates.filter((each) => isActive(each) && covers(each, credential)))
+    let candidates: readonly RevocationRow[] = []
+    for (const each of [tenant, allTenants]) {
+      const rows = bucket.listRemovals(keyPrefixes.ofRemovals(user, each), channel, revocationLimits.maxCompared)
+      if (!rows) return { kind: 'tokens', tenant, user, target: channel, atMs: bucket.atMs, untilMs: wallMs }
+      candidates = candidates.concat(rows)
+    }
+    const latest = latestOf(candidates.filter((row) => row.untilMs > wallMs && covers(row, credential)))
+    return latest && readRow(latest)
   }
 }

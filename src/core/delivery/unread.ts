@@ -386,7 +386,8 @@ function* scanLog(
       return
     }
     // `walk` yields a copied last value twice. It is delivered only at the position of its original.
-    const isCandidate = entry.isRetained && entry.tenant === tenant && orderPosition === orderPositionOf(entry)
+    const isAtOwnPosition = compareOrderPositions(orderPosition, orderPositionOf(entry)) === 0
+    const isCandidate = entry.isRetained && entry.tenant === tenant && isAtOwnPosition
     const retaining = isCandidate ? channelsOf(entry) : []
     if (retaining.some(isSelected) && reading.wants(entry, step.nowMs)) yield entry
     step.work += retaining.reduce((sum, { patterns }) => sum + 1 + patterns.length, 1)

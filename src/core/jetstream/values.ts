@@ -148,7 +148,7 @@ export class ValueSaver implements PageReader {
   }
 
   #valueOf(channel: string): Entry | undefined {
-    return this.tenant.log.store.channels.find(this.tenant.name, channel)?.value
+    return this.tenant.log.store.channels.findValue(this.tenant.name, channel)
   }
 
   onSlotFree(): void {

@@ -16,6 +16,7 @@ import { Arena, indexOf, noRegion, rowBits, slabRows } from './arena.js'
 import { countOf, recordOverhead } from './block.js'
 import { Floors } from './floors.js'
 import { keepShapes } from './keep-shape.js'
+import { LastValueColumns } from './last-value-columns.js'
 import type { NodeId } from './node-id.js'
 import { PositionColumns } from './position-columns.js'
 import {
@@ -108,7 +109,7 @@ export class Slab {
    */
   numbers: Float64Array | undefined
   attributes: (ByteString | undefined)[] | undefined
-  lastValue: (LastValue | undefined)[] | undefined
+  lastValues: LastValueColumns | undefined
   /** A stack of the indexes of the free rows in this record table. The lowest indexes are used first. */
   readonly #freeRows = allFree.slice()
   #freeCount = slabRows
@@ -120,7 +121,7 @@ export class Slab {
     let bytes = rowBytes * slabRows + this.positions.bytes
     if (this.numbers) bytes += this.numbers.byteLength
     if (this.attributes) bytes += pointerBytes * slabRows
-    if (this.lastValue) bytes += pointerBytes * slabRows
+    if (this.lastValues) bytes += this.lastValues.bytes
     return bytes
   }
 
@@ -153,7 +154,7 @@ export class Slab {
     this.dedupKeys[index] = undefined
     this.dedupFlags[index] = 0
     if (this.attributes) this.attributes[index] = undefined
-    if (this.lastValue) this.lastValue[index] = undefined
+    this.lastValues?.set(index, undefined)
     this.#freeRows[this.#freeCount] = index
     this.#freeCount++
   }
@@ -413,12 +414,12 @@ export class Entry {
   }
 
   get lastValue(): LastValue | undefined {
-    return this.slab.lastValue?.[this.index]
+    return this.slab.lastValues?.get(this.index)
   }
 
   set lastValue(lastValue: LastValue) {
-    this.slab.lastValue ??= emptyColumn.slice()
-    this.slab.lastValue[this.index] = lastValue
+    this.slab.lastValues ??= new LastValueColumns()
+    this.slab.lastValues.set(this.index, lastValue)
   }
 
   /**
@@ -605,7 +606,8 @@ export class Entry {
       // A committed record that is kept to detect duplicate publishes is never grouped with its neighbours, because it
       // has deduplication state of its own (`since` and `preceding`).
       !(slab.dedupKeys[index] && slab.positions.has(index)) &&
-      slab.lastValue?.[index] === other.lastValue?.[at] &&
+      !slab.lastValues?.has(index) &&
+      !other.lastValues?.has(at) &&
       // Two records can be handled as a unit only if their payloads are adjacent in the same memory region.
       (slab.regions[index] as number) >= 0 &&
       slab.regions[index] === other.regions[at] &&
@@ -650,7 +652,8 @@ export class Entry {
     if (dedupKey && dedupKey.digest === undefined) record.number = this.number
     if (attributes !== undefined) record.attributes = attributes
     if (ttlMs !== undefined) record.ttlMs = ttlMs
-    if (this.lastValue) record.lastValue = this.lastValue
+    const { lastValue } = this
+    if (lastValue) record.lastValue = lastValue
     if (batchRemaining > 0) record.batchRemaining = batchRemaining
     return record
   }

@@ -42,7 +42,7 @@ export const formatWithoutId = ({ head, tail }: MessageBody): ByteString => {
  * imports this file's types, and cannot use Node.js types.
  */
 interface Bytes extends Uint8Array {
-  toString(encoding?: 'latin1', from?: number, end?: number): string
+  toString(encoding?: 'latin1' | 'utf8', from?: number, end?: number): string
   copy(target: Uint8Array, at: number, from: number, end: number): number
 }
 

@@ -28,6 +28,8 @@ export const costs = {
   /** A dedup key with its record, which lies mostly outside the heap, and without that record. */
   key: 330,
   keyHeap: 200,
+  /** A revocation, whatever the length of its names. Revocations have their own quota, in addition to `maxMemory`. */
+  revocation: 200,
   subscriber: 2880,
   subscription: 60,
   /** The heap memory, in bytes, of the link between a pattern subscription and one channel that it matches. */

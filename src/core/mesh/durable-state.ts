@@ -8,7 +8,6 @@
 // `core/channels/` has the rules.
 
 import { NodeError, type Refusal } from '../../shared/errors.js'
-import type { Channel } from '../channels/channel.js'
 import { isMarkerName } from '../channels/names.js'
 import { valueLifetimeOf } from '../channels/retention-rules.js'
 import type { MemberContext } from '../cluster/cluster-log.js'
@@ -16,7 +15,7 @@ import { ticksPerMs } from '../log/hybrid-logical-clock.js'
 import { orderPositionOf } from '../log/lamport-order.js'
 import type { NodeId } from '../log/node-id.js'
 import type { Entry, OriginLog } from '../log/record-store.js'
-import { copyOf, costOf } from '../retention/last-values.js'
+import { copyOf, costOf, type ValueHolder } from '../retention/last-values.js'
 import type { SavedState, SavedValue, SaveTime, Slices } from '../retention/saved-state.js'
 import type { OwnLog } from './own-log.js'
 
@@ -249,18 +248,18 @@ export class DurableState implements SavedState {
   }
 }
 
-function* valuesOf(channels: Iterable<Channel>): Generator<Entry> {
+function* valuesOf(channels: Iterable<ValueHolder>): Generator<Entry> {
   for (const { value } of channels) {
     if (value) yield value
   }
 }
 
 /** Yields each channel whose last value is a record in one of these logs. */
-function* channelsWithValues(origins: readonly OriginLog[]): Generator<Channel> {
+function* channelsWithValues(origins: readonly OriginLog[]): Generator<ValueHolder> {
   for (const origin of origins) {
     // The engine runs steps while this generator is paused, so a value may be gone when its turn comes.
     for (const seq of [...origin.lastValueSeqs]) {
-      if (origin.lastValueSeqs.has(seq)) yield origin.at(seq)?.channelRef as Channel
+      if (origin.lastValueSeqs.has(seq)) yield origin.at(seq)?.channelRef as ValueHolder
     }
   }
 }

@@ -3,6 +3,7 @@
 
 import { type PendingPublish, PendingPublishes, type PublishLog } from '../admission.js'
 import { Channel } from '../channels/channel.js'
+import { kindOf } from '../channels/names.js'
 import type { MemberContext } from '../cluster/cluster-log.js'
 import { countOf } from '../log/block.js'
 import type { Block } from '../log/record.js'
@@ -71,9 +72,11 @@ export class OwnLog implements PublishLog {
     const time = clock.stamp(nowMs, countOf(block))
     const run = origin.append(block, origin.received + 1, time, nowMs, store.channels)
     this.highestSeq = origin.received
+    const isNewRevocation = kindOf(block.tenant) === 'revocations' && !block.lastValue
     for (const entry of run) {
       const { channelRef: channel } = entry
-      if (channel instanceof Channel && channel.isLastValue && !block.lastValue)
+      if (isNewRevocation) store.channels.lastValues.acceptRevocation(entry)
+      else if (channel instanceof Channel && channel.isLastValue && !block.lastValue)
         store.channels.lastValues.accept(entry, channel)
       this.uncommittedBytes += entry.size
     }

@@ -240,7 +240,7 @@ export class Leases {
 
   /** Returns the revocation that has removed the member of this lease from its room since `checkedVersion`. */
   #findRevocation({ tenant, name }: Pick<Channel, 'tenant' | 'name'>, checkedVersion: number): Revocation | undefined {
-    if (this.revocations.byUser.size === 0) return undefined
+    if (this.revocations.count === 0) return undefined
     const [room, member] = splitPresenceName(name)
     return this.revocations.findForChannel(member, publicTenantOf(tenant), room, { checkedVersion }, this.wallMs)
   }

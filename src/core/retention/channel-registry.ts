@@ -162,10 +162,6 @@ export abstract class ChannelRegistry extends ChannelMap {
 
   protected addHeap(channel: Channel, bytes: number): void {
     channel.heapBytes += bytes
-    if (kindOf(channel.tenant) === 'revocations') {
-      this.usage.revocations.heapBytes += bytes
-      return
-    }
     this.usage.memory.add(channel.tenant, bytes)
     this.usage.chargeChannel(channel, bytes)
   }

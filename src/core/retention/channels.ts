@@ -7,6 +7,7 @@ import { Channel, channelsOf, retentionOf, SharedChannels } from '../channels/ch
 import { isJoined, isMarkerName, kindOf, lossTarget, markerName, namesIn, occupancyTenant } from '../channels/names.js'
 import { type Marker, Purges } from '../channels/purges.js'
 import { retainsOnlyNewest } from '../channels/retention-rules.js'
+import { RevocationRow, RevocationTable } from '../channels/revocation-table.js'
 import { rankOf } from '../channels/revocations.js'
 import { detachString } from '../log/block.js'
 import { byOrderPosition, compareOrderPositions, orderPositionOf } from '../log/lamport-order.js'
@@ -35,6 +36,9 @@ export const sweepCountPerStep = 500
  */
 export type PresenceListener = (channel: Channel, isRetained: boolean) => void
 
+/** Orders the last values of one channel. The highest one stays. */
+const byPrecedence = (a: Entry, b: Entry): number => rankOf(a) - rankOf(b) || byOrderPosition(a, b)
+
 /**
  * All channels of a store, with their retained messages. Each channel limits the number and age of its messages. Their
  * total size is limited across all channels, and `Eviction` chooses whose messages are evicted to free memory. Only
@@ -62,6 +66,11 @@ export class Channels extends ChannelRegistry {
   readonly dedupKeys: DedupKeys
   readonly lastValues: LastValues
   readonly purges: Purges
+  /** The retained revocations, which have no channels. */
+  readonly #revocations: RevocationTable
+  #revocationSweep: Iterator<Entry, undefined> | undefined
+  /** The number of revocations that the current sweep has yet to check. */
+  #revocationsLeft = 0
   /**
    * The discarded logs that still have records, each with the sequence number up to which its records must be removed.
    */
@@ -91,6 +100,7 @@ export class Channels extends ChannelRegistry {
   ) {
     super(orderedLog, options, usage)
     this.purges = new Purges(usage.markers)
+    this.#revocations = new RevocationTable(orderedLog.records)
     this.lastValues = new LastValues(this, options, usage, this.purges)
     this.dedupKeys = new DedupKeys({ orderedLog, quotas: usage.dedupQuotas, windowMs: options.retentionMs })
   }
@@ -109,13 +119,19 @@ export class Channels extends ChannelRegistry {
     for (const channel of this.all()) {
       const { value } = channel
       if (value) this.lastValues.release(value)
-      if (value && kindOf(value.tenant) === 'revocations') this.usage.revocations.remove(value)
       if (channel.isCounted) this.usage.channels.add(channel.tenant, -1)
       if (channel.retention.kind === 'presence') this.onPresence?.(channel, false)
       this.accounts.assign(channel, undefined)
       this.release(channel)
     }
+    for (const entry of this.#revocations.entries()) this.#releaseRevocation(entry)
     this.accounts.close()
+  }
+
+  /** Returns the last value of a channel, which may be that of a revocation. */
+  findValue(tenant: string, name: string): Entry | undefined {
+    if (kindOf(tenant) === 'revocations') return this.usage.revocations.findRecord(name, this.orderedLog.records)
+    return this.find(tenant, name)?.value
   }
 
   /** Returns the channels that have changed since the last call. */
@@ -211,6 +227,12 @@ export class Channels extends ChannelRegistry {
    */
   #insert(run: Run): void {
     const { origin, seq, acceptedAtMs, lastValue } = run[0]
+    // A last value is always a run of its own.
+    if (lastValue && kindOf(run[0].tenant) === 'revocations') {
+      this.#insertRevocation(run[0])
+      return
+    }
+
     const overflowing = this.usage.presenceOverflow.isFull
       ? run.filter((entry) => this.#addsPresence(entry))
       : undefined
@@ -256,6 +278,24 @@ export class Channels extends ChannelRegistry {
     if (overflowing) this.#evictPresence(overflowing)
     this.usage.eviction.evictToLimit()
     this.#evictExcessChannels()
+  }
+
+  /** Retains a revocation. If there is one with the same names, removes the one that has less precedence. */
+  #insertRevocation(entry: Entry): void {
+    const stored = this.findValue(entry.tenant, entry.channel)
+    this.usage.revocations.add(entry, this.#revocations)
+    this.lastValues.register(entry)
+    entry.isPinned = true
+    if (stored) this.evict(byPrecedence(stored, entry) < 0 ? stored : entry)
+  }
+
+  /** Undoes `#insertRevocation`. It raises no floor, because no subscriber can miss a revocation. */
+  #releaseRevocation(entry: Entry): void {
+    this.usage.eviction.work += removalWork.channel
+    this.lastValues.changed?.delete(entry.channelRef as RevocationRow)
+    this.lastValues.unregister(entry)
+    this.usage.revocations.remove(entry, this.#revocations)
+    entry.isRetained = false
   }
 
   /** True for a presence record of a room that replaces no other record, and that no client of this node waits for. */
@@ -330,7 +370,7 @@ export class Channels extends ChannelRegistry {
   #retainLatest(channel: Channel): void {
     const { ring } = channel
     const entries = Array.from({ length: ring.length }, (_, index) => ring.at(index) as Entry)
-    entries.sort((a, b) => rankOf(a) - rankOf(b) || byOrderPosition(a, b))
+    entries.sort(byPrecedence)
     const latest = entries.pop() as Entry
     channel.hasValue = latest.lastValue !== undefined
     // An ordinary message evicts the channel's last value (a message retained as the channel's current state), if there
@@ -435,7 +475,6 @@ export class Channels extends ChannelRegistry {
   #chargeMessages(entries: readonly Entry[]): void {
     for (const entry of entries) {
       if (entry.lastValue) this.lastValues.charge(entry)
-      if (kindOf(entry.tenant) === 'revocations') this.usage.revocations.add(entry)
       if (entry.isPinned) this.addHeap(entry.channelRef as Channel, entry.size)
       else this.count++
     }
@@ -449,7 +488,6 @@ export class Channels extends ChannelRegistry {
         this.lastValues.release(entry)
         this.lastValues.extendMarker(entry, orderPositionOf(entry).time, this.orderedLog.expiryOf(entry))
       }
-      if (kindOf(entry.tenant) === 'revocations') this.usage.revocations.remove(entry)
       if (entry.isPinned) this.addHeap(entry.channelRef as Channel, -entry.size)
       else this.count--
     }
@@ -462,6 +500,12 @@ export class Channels extends ChannelRegistry {
    * time, so an uncaught exception would crash the whole cluster.
    */
   protected evict(first: Entry, maxBytes = 0): void {
+    if (first.channelRef instanceof RevocationRow) {
+      this.#releaseRevocation(first)
+      this.#discard(first)
+      return
+    }
+
     const { eviction } = this.usage
     const evicted: Entry[] = []
     const evictOne = (entry: Entry): void => {
@@ -647,7 +691,9 @@ export class Channels extends ChannelRegistry {
     if (isNew) {
       this.removeIdle(sweepCount)
       this.#sweepLeft = sweepCount
+      this.#revocationsLeft = sweepCount
     }
+    this.#sweepRevocations()
 
     this.#sweep ??= this.all()
     const leftForLater = Math.max(0, this.#sweepLeft - sweepCountPerStep)
@@ -677,17 +723,33 @@ export class Channels extends ChannelRegistry {
     if (this.#sweepLeft > 0) this.usage.eviction.isBehind = true
   }
 
+  /** Removes the expired ones among the next few revocations. */
+  #sweepRevocations(): void {
+    for (; this.#revocationsLeft > 0 && this.usage.eviction.mayContinue(); this.#revocationsLeft--) {
+      this.#revocationSweep ??= this.#revocations.entries()
+      const { value } = this.#revocationSweep.next()
+      if (!value) {
+        this.#revocationSweep = undefined
+        this.#revocationsLeft = 0
+        return
+      }
+      this.#expireIfDue(value)
+    }
+  }
+
   /**
    * Does for one channel's last value what `sweep` would do later: evicts the value if it has expired, or calls
    * `Channel.markOldValue` if it has not.
    */
   sweepValue({ tenant, channel }: Pick<Entry, 'tenant' | 'channel'>): void {
-    const found = this.find(tenant, channel)
-    if (!found) return
-    const { value } = found
-    if (value && this.orderedLog.expiryOf(value) <= this.orderedLog.clockMs()) this.#expire(value)
+    const value = this.findValue(tenant, channel)
+    if (value) this.#expireIfDue(value)
     const oldUntilMs = this.nowMs - (floorRetentions + 1) * this.options.retentionMs
-    found.markOldValue(oldUntilMs, this.rules.ordinaryFloor)
+    this.find(tenant, channel)?.markOldValue(oldUntilMs, this.rules.ordinaryFloor)
+  }
+
+  #expireIfDue(value: Entry): void {
+    if (this.orderedLog.expiryOf(value) <= this.orderedLog.clockMs()) this.#expire(value)
   }
 
   #expire(entry: Entry): void {

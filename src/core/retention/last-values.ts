@@ -18,7 +18,7 @@ import { ticksPerMs } from '../log/hybrid-logical-clock.js'
 import { compareOrderPositions, orderPositionOf } from '../log/lamport-order.js'
 import type { LamportOrderedLog } from '../log/lamport-ordered-log.js'
 import type { Block, LastValue, NewMessage, OrderPosition } from '../log/record.js'
-import type { Entry, OriginLog } from '../log/record-store.js'
+import type { ChannelRef, Entry, OriginLog } from '../log/record-store.js'
 import { costs, type Usage } from '../memory/usage.js'
 import type { CoreOptions } from '../options.js'
 import type { ChannelMap } from './channel-map.js'
@@ -45,15 +45,20 @@ const notSingleChannel: Refusal = {
 /** Memory that is reserved for a last value from when this node accepts the value until it is committed. */
 type Reservation = Pick<Entry, 'origin' | 'seq' | 'tenant' | 'publisher'> & { readonly bytes: number }
 
+/** The channel of a last value, or the `RevocationRow` that stands for it. */
+export type ValueHolder = ChannelRef & Pick<Channel, 'value'>
+
+type ValueFinder = ChannelMap & { findValue(tenant: string, name: string): Entry | undefined }
+
 /** Tracks the memory usage of the last values in one store, and indexes them. */
 export class LastValues {
   /** The number of last values, including values that mark a deletion. */
   count = 0
   /** The channels with a value that is not in the state file yet. Undefined until that file is first saved. */
-  changed: Set<Channel> | undefined
+  changed: Set<ValueHolder> | undefined
   /** Called with the name of each channel whose value has expired. */
   onExpired: ((channel: string) => void) | undefined
-  readonly #channels: ChannelMap
+  readonly #channels: ValueFinder
   readonly #purges: Purges
   readonly #hasRules: boolean
   readonly #quota: Quota<never>
@@ -67,7 +72,7 @@ export class LastValues {
   readonly #copies = new NameIndex<{ readonly name: string; readonly channel: Channel }>()
 
   /** Also creates the quota for last values, unless another store of this node already has. All stores share it. */
-  constructor(channels: ChannelMap, options: CoreOptions, usage: Usage, purges: Purges) {
+  constructor(channels: ValueFinder, options: CoreOptions, usage: Usage, purges: Purges) {
     const channelBytes = Math.min(usage.memory.max, options.maxChannels * costs.channel)
     this.#channels = channels
     this.#purges = purges
@@ -170,15 +175,32 @@ export class LastValues {
     this.#quota.add(channel.tenant, bytes, principalOf(entry))
   }
 
-  /** Counts and indexes a last value that was added to its channel. Purges and revocations have quotas of their own. */
+  /** Marks a newly accepted revocation as a last value. It has no channel, and a quota of its own. */
+  acceptRevocation(entry: Entry): void {
+    const retention = this.#channels.rules.of(entry.tenant, entry.channel)
+    entry.lastValue = { untilMs: computeExpiryMs(entry, entry.time / ticksPerMs, retention, undefined) }
+  }
+
+  /** Counts a last value that is now retained. For a revocation, nothing else is needed, because nobody subscribes to it. */
+  register(entry: Entry): void {
+    this.count++
+    this.changed?.add(entry.channelRef as ValueHolder)
+    entry.origin.lastValueSeqs.add(entry.seq)
+  }
+
+  /** Undoes `register`. */
+  unregister(entry: Entry): void {
+    this.count--
+    entry.origin.lastValueSeqs.delete(entry.seq)
+  }
+
+  /** Counts and indexes a last value that was added to its channel. Purges have a quota of their own. */
   charge(entry: Entry): void {
     const channel = entry.channelRef as Channel
-    this.count++
-    this.changed?.add(channel)
+    this.register(entry)
     if (isMarkerName(channel.name)) this.#indexMarker(entry)
-    else if (kindOf(entry.tenant) !== 'revocations') this.#quota.add(entry.tenant, costOf(entry), principalOf(entry))
+    else this.#quota.add(entry.tenant, costOf(entry), principalOf(entry))
 
-    entry.origin.lastValueSeqs.add(entry.seq)
     const original = entry.lastValue?.original
     if (original) this.#copies.add({ name: keyOf(original.time, original.origin.id), channel })
   }
@@ -186,11 +208,10 @@ export class LastValues {
   /** Undoes `charge` for a last value that was removed from its channel. */
   release(entry: Entry): void {
     const channel = entry.channelRef as Channel
-    this.count--
+    this.unregister(entry)
     if (isMarkerName(channel.name)) this.#purges.remove(entry)
-    else if (kindOf(entry.tenant) !== 'revocations') this.#quota.add(entry.tenant, -costOf(entry), principalOf(entry))
+    else this.#quota.add(entry.tenant, -costOf(entry), principalOf(entry))
 
-    entry.origin.lastValueSeqs.delete(entry.seq)
     const original = entry.lastValue?.original
     if (original) this.#copies.delete({ name: keyOf(original.time, original.origin.id), channel })
   }
@@ -264,7 +285,7 @@ export class LastValues {
   lacks(value: Pick<NewMessage, 'tenant' | 'channel' | 'tail'>, position: OrderPosition): boolean {
     const { tenant, channel } = value
     if (this.#purges.findCovering(tenant, channel, position.time)) return false
-    const last = this.#channels.find(tenant, channel)?.ring.last
+    const last = this.#channels.findValue(tenant, channel) ?? this.#channels.find(tenant, channel)?.ring.last
     if (!last) return true
     const order = rankOf(last) - rankOf(value) || compareOrderPositions(orderPositionOf(last), position)
     return order < 0

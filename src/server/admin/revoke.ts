@@ -107,7 +107,7 @@ const applyBan = (
   call: string | undefined,
   existing: Revocations,
 ): readonly Revocation[] => {
-  const earlier = existing.byUser.get(tokens.user)?.whole ?? []
+  const earlier = existing.listWhole(tokens.user)
   const banned = createBan(tokens, ban, earlier)
   if (ban !== 'lift') return [tokens, banned]
   // The retry of a lift in all tenants must not lift the bans that single tenants have added since the first attempt.
@@ -268,19 +268,17 @@ export const revokeRoute = (server: HttpServer, surveys: Surveys): Route => {
 export function* listRevocations(node: NodeHandle, name: string, filter: Filter): Generator<void, RevocationList> {
   const revocations: RevocationList['revocations'][number][] = []
   let total = 0
-  for (const ofUser of node.revocations?.byUser.values() ?? []) {
-    for (const revocation of ofUser) {
-      yield
-      if (revocation.untilMs <= Date.now() || !matches(revocation, filter)) continue
-      total++
-      if (total > filter.limit) continue
+  for (const revocation of node.revocations?.all() ?? []) {
+    yield
+    if (revocation.untilMs <= Date.now() || !matches(revocation, filter)) continue
+    total++
+    if (total > filter.limit) continue
 
-      const { kind, user, tenant, target, atMs, untilMs } = revocation
-      const isForever = untilMs - atMs >= revocationLimits.maxDurationMs
-      const until = isForever ? undefined : new Date(untilMs).toISOString()
-      const names = target && { [isPatternName(target) ? 'pattern' : 'channel']: plainName(target) }
-      revocations.push({ kind, user, tenant, ...names, time: new Date(atMs).toISOString(), until })
-    }
+    const { kind, user, tenant, target, atMs, untilMs } = revocation
+    const isForever = untilMs - atMs >= revocationLimits.maxDurationMs
+    const until = isForever ? undefined : new Date(untilMs).toISOString()
+    const names = target && { [isPatternName(target) ? 'pattern' : 'channel']: plainName(target) }
+    revocations.push({ kind, user, tenant, ...names, time: new Date(atMs).toISOString(), until })
   }
   return { node: name, total, revocations }
 }

@@ -98,7 +98,7 @@ export class ApiKeyAuthenticator implements Authenticator {
 
   /** True if there is any revocation or ban of this client's user, whether or not it applies to the client. */
   #hasRevocations({ publisher = '' }: Identity): boolean {
-    return this.#revocations?.byUser.has(publisher) === true
+    return this.#revocations?.hasUser(publisher) === true
   }
 
   /**

@@ -28,7 +28,7 @@ export const refuseRevokedChannel = (
   channel: string,
 ): void => {
   const user = identity.publisher ?? ''
-  if (!revocations?.byUser.has(user)) return
+  if (!revocations?.hasUser(user)) return
   const found = revocations.findForChannel(user, tenant, channel, identity, Date.now())
   if (found) throw attachIdentity(identity, createRevocationError(found, identity, channel))
 }

@@ -311,7 +311,7 @@ export abstract class BaseRequest implements ResultHandler {
    * the permissions with which it was opened.
    */
   findRevoked(authorized: Authorized, identity: Identity): ErrorResponse | undefined {
-    if (!this.context.node.revocations?.byUser.has(this.identity.publisher ?? '')) return undefined
+    if (!this.context.node.revocations?.hasUser(this.identity.publisher ?? '')) return undefined
     try {
       checkAccess(identity, authorized, this.tenant)
       return undefined

@@ -290,7 +290,7 @@ export class NodeRuntime implements NodeHandle {
     const { secretFingerprint } = this.config
     const { machine } = this.config.options
     const unreached = engine.ready ? [] : (this.#transport.unreached ?? [])
-    const hasRevocations = Boolean(this.revocations?.byUser.size)
+    const hasRevocations = Boolean(this.revocations?.count)
     const hasUnsavedRevocations = hasRevocations && !this.stateFile && !this.#othersSaveRevocations
     return {
       ...engine,

@@ -262,8 +262,11 @@ const quotaWarningUsage = 0.75
 
 const quotaAdvice = [
   ['last_values', 'Reuse channels, or raise --retention-bytes, --max-channels and the heap size.'],
-  ['purges', 'Purge fewer and broader patterns, or raise the heap size.'],
-  ['revocations', 'Lower --max-token-lifetime, so that revocations end sooner, or raise the heap size.'],
+  ['purges', 'Purge fewer and broader patterns, or raise --max-memory and the heap size.'],
+  [
+    'revocations',
+    'Lower --max-token-lifetime, so that revocations end sooner, or raise --max-memory and the heap size.',
+  ],
 ] as const
 
 /** Warns about each quota (for last values, purges or revocations) that this node has nearly used up. */

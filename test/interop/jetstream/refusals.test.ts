@@ -63,7 +63,7 @@ test('in an account that requires size limits, values and bans are saved, and a 
   await bus.close().then(() => first.close())
 
   const second = await start(t, servers, 'second', withValues)
-  t.ok(second.revocations?.byUser.has('eve'))
+  t.ok(second.revocations?.hasUser('eve'))
   const values = Array.from({ length: 10 }, (_, n) => `value:${n}`)
   t.match(await clientOf(t, second).history(values, { from: 'last' }), { messages: { length: 10 } })
 })

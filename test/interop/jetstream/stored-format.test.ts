@@ -41,7 +41,7 @@ const read = async (bus: Client, ...given: Parameters<Client['history']>) => {
 const observe = async ({ node, bus }: Awaited<ReturnType<typeof start>>, cursor: string) => ({
   messages: await read(bus, channels, { from: cursor }),
   values: await read(bus, { patterns: 'value:*' }, { from: 'last' }),
-  revoked: [...(node.revocations?.byUser.keys() ?? [])].sort(),
+  revoked: [...new Set(node.revocations?.all().map(({ user }) => user))].sort(),
 })
 
 const createSample = async (t: Test): Promise<string> => {

@@ -71,7 +71,7 @@ test('a stream keeps its identity if NATS changes its creation time, but not if 
   }
   for (const name of names) await manager.streams.purge(name)
   const second = await start(t, [server], 'second')
-  t.ok(second.node.revocations?.byUser.has('eve'))
+  t.ok(second.node.revocations?.hasUser('eve'))
   t.strictSame(await second.readValues(), [[1, id]])
   await second.bus.close().then(() => second.node.close())
 
@@ -130,7 +130,7 @@ test('a node loads tenants and bans while NATS has no room for a stream or a mes
   const fits = (bytes: number) => manager.jetstream().publish('other', new Uint8Array(bytes)).then(Boolean, ignore)
   for (const bytes of [100_000, 1000, 0]) while (await fits(bytes));
   const second = await start(t, servers, 'second', small)
-  t.ok(second.node.revocations?.byUser.has('eve'))
+  t.ok(second.node.revocations?.hasUser('eve'))
   t.match(await second.bus.history('chat', { from: 'earliest' }), { messages: { length: 1 } })
 })
 

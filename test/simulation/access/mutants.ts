@@ -21,20 +21,20 @@ export const accessMutants: Readonly<Record<string, AccessMutant>> = {
   },
   /** One name removes the channels of its document. */
   subchannels: {
-    file: 'core/channels/revocations.ts',
-    edits: [['found.push(...this.get(channel.slice(0, end)))', '{}']],
+    file: 'core/channels/revocation-bucket.ts',
+    edits: [['targets.push(channel.slice(0, end))', '{}']],
     seed: 2,
   },
   /** One name removes its room. */
   rooms: {
-    file: 'core/channels/revocations.ts',
+    file: 'core/channels/revocation-bucket.ts',
     edits: [['isPresenceName(prefix) ?', 'false ?']],
     seed: 2,
   },
   /** A pattern removes the channels that it matches. */
   patterns: {
-    file: 'core/channels/revocations.ts',
-    edits: [['if (length <= channel.length) found.push', 'if (false) found.push']],
+    file: 'core/channels/revocation-bucket.ts',
+    edits: [['if (!this.has(base + start)) break', 'break']],
     seed: 3,
   },
   /** A revocation without channels covers all of them. */

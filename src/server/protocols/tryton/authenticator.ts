@@ -115,7 +115,7 @@ export class TrytondAuthenticator implements Authenticator {
     const key = createCacheKey(query)
     const cached = this.#verdicts.get(key)
     // After a revocation, trytond is asked again about the user's sessions.
-    const revokedVersion = this.#revocations?.byUser.get(String(credentials.user))?.version ?? 0
+    const revokedVersion = this.#revocations?.versionOf(String(credentials.user)) ?? 0
     if (cached && cached.version >= revokedVersion) return this.#identityFor(cached, credentials, caller)
     const check = this.#running.get(key) ?? this.#check(key, query)
     return this.#awaitVerdict(check, credentials, caller)

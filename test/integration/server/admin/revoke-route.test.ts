@@ -176,7 +176,7 @@ test("one caller's backlog of revocations does not delay those of another", asyn
   const backlog = Array.from({ length: 2 * confirmationLimits.maxRunning.revocation }, (_, i) =>
     revoke(eve, `user${i}`),
   )
-  await until('all are stored', () => node.revocations?.byUser.size === backlog.length)
+  await until('all are stored', () => node.revocations?.count === backlog.length)
   isHolding = false
   await t.resolves(revoke(ann, 'other'))
   t.equal(held.length, confirmationLimits.maxRunning.revocation / 2)

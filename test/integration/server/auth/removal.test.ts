@@ -202,7 +202,7 @@ test('a revocation outlasts the tokens of the node with the longest lifetime', a
   await startNode(t, { auth: 'jwt', jwtSecret: secret, apiKey, ...third })
   await until('its settings are known', () => first.tokenLimits.leewayMs === 5000)
   await backend.revoke('ann')
-  const [revocation] = first.revocations?.byUser.get('ann') ?? []
+  const [revocation] = first.revocations?.listWhole('ann') ?? []
   t.equal(revocation && revocation.untilMs - revocation.atMs, 1000 * (1 + 86_400 + 5))
 })
 

@@ -1,6 +1,7 @@
 // Compares what the core charges for each kind of object with the memory that the object really takes.
 import { randomUUID } from 'node:crypto'
 import { type Test, test } from 'tap'
+import { toMessage } from '../../../../src/core/channels/revocations.js'
 import { recordOverhead } from '../../../../src/core/log/block.js'
 import { accountCost } from '../../../../src/core/memory/dedup-quota.js'
 import { costs } from '../../../../src/core/memory/usage.js'
@@ -9,7 +10,7 @@ import { createDedupKey } from '../../../../src/server/protocols/publishing.js'
 import { compare } from '../../../support/compare.js'
 import { heapUsed } from '../../../support/fuzz.js'
 import { ScriptedNetwork } from '../../../support/scripted-network.js'
-import { message, SingleNode } from '../../../support/single-node.js'
+import { message, nodeId, SingleNode } from '../../../support/single-node.js'
 
 /** A charge must be at least the measured memory, and at most this many times as much. */
 const maxMargin = 1.6
@@ -106,6 +107,32 @@ test('dedup keys whose messages are evicted', (t) => {
   check(t, 'its heap', key.heap, costs.keyHeap)
   check(t, 'a producer', measureKey(() => '').all, costs.key)
   check(t, 'a producer with its own user', measureKey(randomUUID).all, costs.key * (1 + accountCost))
+  t.end()
+})
+
+test('a removal, also as a copy and with long names', (t) => {
+  const untilMs = 9e12
+  const create = (target: string) => {
+    const caller = Buffer.alloc(43, 'c').toString()
+    return toMessage({ kind: 'tokens', tenant: 'main', user: randomUUID(), target, atMs: Date.now(), untilMs, caller })
+  }
+  const addNew = (node: SingleNode): void => {
+    node.publish(create(`doc:${randomUUID()}`))
+  }
+  const addCopy = (node: SingleNode, n: number): void => {
+    const original = { seq: n + 1, time: n + 1, origin: { id: nodeId(9) } }
+    node.publish({ ...create('x'.repeat(200)), lastValue: { untilMs, original } })
+  }
+  for (const add of [addNew, addCopy]) {
+    const { heap } = measureAlone((node, n) => {
+      add(node, n)
+      // A running node empties these sets right away.
+      node.engine.revocations.changed.clear()
+      node.engine.revocations.leaving.clear()
+    })
+    t.comment(`${add.name}: ${heap} of ${costs.revocation} bytes`)
+    compare(t, heap, '<=', costs.revocation)
+  }
   t.end()
 })
 

@@ -152,7 +152,7 @@ test('revoking needs a permission, and a bad request changes nothing', async (t)
   for (const user of [undefined, '', 'a\0b', 'api-key:shop']) t.equal(await ask({ user }), 400)
   for (const ban of [true, '', 'lift', '2020-01-01T00:00:00Z', '2099-01-01T00:00'])
     t.equal(await ask({ user: 'bob', ban }), 400)
-  t.equal(node.revocations?.byUser.size, 0)
+  t.equal(node.revocations?.count, 0)
   await t.rejects(clientOf(t, { url: 'http://127.0.0.1:2' }, admin).revoke('bob', { timeoutMs: 1000 }), {
     name: /Unreachable|UnknownOutcome/,
   })

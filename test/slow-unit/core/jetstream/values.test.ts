@@ -282,7 +282,15 @@ test('NATS holds a lifted ban for a year, and a ban for as long as it lasts', (t
   site.pass(2 * hourMs, hourMs)
   site.pass(60_000)
   t.equal(site.log.saved.length, 1)
-  t.strictSame([...site.start('new', { hasUsers: true }).engine.revocations.byUser.keys()], ['mallory'])
+  t.strictSame(
+    [
+      ...site
+        .start('new', { hasUsers: true })
+        .engine.revocations.all()
+        .map(({ user }) => user),
+    ],
+    ['mallory'],
+  )
   t.end()
 })
 
@@ -306,10 +314,10 @@ test('a node serves nobody before it has the revocations, and never unloads them
   t.match(late.outcomes.get(late.publish(message('a', 1))), { code: 'not_ready' })
   site.log.leaderless.clear()
   site.pass(5000)
-  for (const { engine } of [first, away, late]) t.ok(engine.ready && engine.revocations.byUser.has('eve'))
+  for (const { engine } of [first, away, late]) t.ok(engine.ready && engine.revocations.hasUser('eve'))
   site.log.drop(revocationTenant, [first.link])
   site.pass(10_000)
-  t.equal(first.engine.revocations.byUser.size, 0)
+  t.equal(first.engine.revocations.count, 0)
   t.end()
 })
 
@@ -369,7 +377,7 @@ test('a node does not serve while it may lack a ban', (t) => {
     t.notOk(disturbed.engine.serves || disturbed.engine.ready, name)
     site.log.leaderless.clear()
     site.pass(5000)
-    t.ok(disturbed.engine.serves && disturbed.engine.revocations.byUser.has('eve'), `${name}: it recovers`)
+    t.ok(disturbed.engine.serves && disturbed.engine.revocations.hasUser('eve'), `${name}: it recovers`)
   }
   t.end()
 })

@@ -90,7 +90,7 @@ test('a lift overrides the ban in a stale file for a year, and is then forgotten
     for (const node of cluster.net.nodes.splice(0)) cluster.net.kill(node)
     for (const [i, file] of files.entries()) startFrom(cluster, `${i}`, file, { quorum: files.length }, ms)
     awaitReady(cluster)
-    const held = [...cluster.node('0').engine.revocations.byUser.values()].flatMap((each) => [...each])
+    const held = [...cluster.node('0').engine.revocations.all()]
     return held.map(({ user, untilMs }) => `${user} ${untilMs === 0 ? 'lifted' : 'banned'}`).sort()
   }
   const { endedBanMs } = revocationLimits

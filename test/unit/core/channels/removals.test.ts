@@ -3,12 +3,14 @@ import { test } from 'tap'
 import { Glob } from '../../../../src/core/channels/glob.js'
 import { patternName } from '../../../../src/core/channels/names.js'
 import {
+  bucketOf,
   type Credential,
   computeRetryMs,
   type Revocation,
   revocationLimits,
   toMessage,
 } from '../../../../src/core/channels/revocations.js'
+import { costs } from '../../../../src/core/memory/usage.js'
 import { listOf, membership, room } from '../../../scenarios/presence.js'
 import { ScriptedNetwork, type ScriptedNode } from '../../../support/scripted-network.js'
 import { fc } from '../../../support/seed.js'
@@ -80,12 +82,69 @@ test('thousands of removals leave a pattern alone, unless too many of them lie b
   t.end()
 })
 
+test('users who share a bucket do not share their revocations, also if one name begins with the other', (t) => {
+  const node = new SingleNode()
+  const { revocations } = node.engine
+  let number = 0
+  while (bucketOf(`ann${number}`) !== bucketOf('ann')) number++
+  const neighbour = `ann${number}`
+  for (const target of [undefined, 'a', patternName('*')])
+    node.publish(toMessage(revocations.create({ tenant: 'main', user: neighbour, target }, node.now.wall, limits)))
+  t.strictSame(
+    [revocations.hasUser('ann'), revocations.versionOf('ann'), revocations.hasUser(neighbour)],
+    [false, 0, true],
+  )
+  remove(node, 'b')
+  t.strictSame(
+    ['a', 'b', patternName('a*')].filter((name) => isCovered(node, name)),
+    ['b'],
+  )
+  t.strictSame([revocations.listWhole('ann'), revocations.versionOf('ann')], [[], revocations.version])
+  t.end()
+})
+
+test('the table agrees with a list while removals with long and non-ASCII names are replaced and expire', (t) => {
+  const node = new SingleNode()
+  const { revocations } = node.engine
+  const targetOf = (i: number): string => `${['ü', '😀', '～', 'x'][i % 4]}:${i}:${'x'.repeat(8000)}`
+  const create = (i: number): Revocation => {
+    // Every fourth removal outlives the others, so the arena of names must be compacted.
+    const lifetimeMs = i % 4 === 0 ? 600_000 : 10_000
+    return revocations.create({ tenant: 'main', user: 'ann', target: targetOf(i) }, node.now.wall, {
+      lifetimeMs,
+      leewayMs: 0,
+    })
+  }
+  const numbers = Array.from({ length: 1200 }, (_, i) => i)
+  for (const i of [...numbers, ...numbers.slice(0, 100)]) node.publish(toMessage(create(i)))
+  t.equal(revocations.count, numbers.length)
+
+  const interrupted = revocations.all()
+  interrupted.next()
+  node.pass(30_000)
+  const left = numbers.filter((i) => i % 4 === 0)
+  t.strictSame(
+    numbers.filter((i) => isCovered(node, targetOf(i))),
+    left,
+  )
+  t.ok(
+    interrupted.every(({ target }) => target?.startsWith('ü')),
+    'a listing skips what has expired meanwhile',
+  )
+  node.ms += 600_000
+  node.pass(10_000)
+  t.strictSame([revocations.count, revocations.nameBytes, revocations.quota.used], [0, 0, 0])
+  t.strictSame(node.engine.audit(), [])
+  t.end()
+})
+
 test('removals take no memory from users, but count towards that of the node', (t) => {
   const node = new SingleNode({ maxMemory: 2 ** 22 })
   const capacity = node.gauge('capacity_memory')
   for (let i = 0; i < 1000; i++) remove(node, `doc:${i}`)
   t.strictSame([node.engine.revocations.count, node.gauge('capacity_memory')], [1000, capacity])
-  t.ok(node.engine.measureMemory().clientBytes > 1_000_000)
+  t.equal(node.engine.measureMemory().clientBytes, 1000 * costs.revocation + node.engine.revocations.nameBytes)
+  t.ok(node.engine.revocations.nameBytes > 1000 * 'ann main doc:0'.length)
   t.end()
 })
 
@@ -127,7 +186,7 @@ test('a removal ends when the last token that it covers has expired', (t) => {
   node.pass(900)
   t.equal(isCovered(node, 'a'), true)
   node.pass(1100)
-  t.strictSame([node.engine.revocations.byUser.size, node.engine.revocations.quota.used], [0, 0])
+  t.strictSame([node.engine.revocations.count, node.engine.revocations.quota.used], [0, 0])
   t.end()
 })
 

@@ -25,7 +25,7 @@ test('no traffic prevents or evicts a revocation, and revocations have a limit o
   t.equal(revoke(node, '0'), true, 'a user can be revoked again')
   flood()
   node.pass(400_000)
-  t.equal(node.engine.revocations.byUser.size, max)
+  t.equal(node.engine.revocations.count, max)
   t.end()
 })
 
@@ -46,7 +46,7 @@ test('revoked tokens are forgotten when the revocation ends, and a ban is not', 
   revoke(node, 'eve', 'ban')
   node.ms += dayMs
   node.pass(1000)
-  t.strictSame([...node.engine.revocations.byUser.keys()], ['eve'])
+  t.strictSame([...node.engine.revocations.all().map(({ user }) => user)], ['eve'])
   t.end()
 })
 
@@ -58,7 +58,7 @@ test("a user's id is forgotten a year after the ban has expired or was lifted", 
   const usersAfter = (ms: number): string[] => {
     node.ms += ms
     node.pass(1000)
-    return [...node.engine.revocations.byUser.keys()].sort()
+    return [...node.engine.revocations.all().map(({ user }) => user)].sort()
   }
   for (const user of ['forever', 'lifted', 'shortened']) banUntil(user, node.now.wall + maxDurationMs)
   banUntil('lifted', 0)

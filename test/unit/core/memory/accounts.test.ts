@@ -161,7 +161,7 @@ test('a value is charged to its channel and not to its publisher, and other mess
   for (const text of [1, 2]) store.add(message('value', text, { lastValue: { untilMs: 100 } }))
   t.strictSame(booksOf(usage), recount(store))
   store.add(message('a', 0))
-  t.strictSame([channels.lastValues.count, usage.revocations.byUser.size], [1, 0])
+  t.strictSame([channels.lastValues.count, usage.revocations.count], [1, 0])
   t.equal(channels.getOrCreate('main', 'value').value?.seq, 2)
   store.wait('value')
   store.sweep(100)

@@ -1,9 +1,11 @@
 import { readFileSync } from 'node:fs'
 import { test } from 'tap'
 import { parse } from 'yaml'
+import { ephemeralLimits } from '../../../../src/core/ephemeral/limits.js'
 import { wasteShare } from '../../../../src/core/log/arena.js'
+import { recordOverhead } from '../../../../src/core/log/block.js'
 import { typicalRowBytes } from '../../../../src/core/log/record-store.js'
-import { costs } from '../../../../src/core/memory/usage.js'
+import { costs, Usage } from '../../../../src/core/memory/usage.js'
 import type { CoreMemory } from '../../../../src/core/status.js'
 import { limitsFor } from '../../../../src/server/config/limits.js'
 import { defaults, type Options } from '../../../../src/server/config/options.js'
@@ -73,6 +75,24 @@ test('all users and the largest record tables leave room for 256 MiB of messages
       }
       compare(t, limitWith(used, budget), '>=', 256, `${gib} GiB ${hasTls ? 'with' : 'without'} TLS`)
     }
+  }
+  t.end()
+})
+
+test('all quotas of the core fit into the heap when they are full together', (t) => {
+  for (const gib of [0.25, 0.5, 1, 2, 8]) {
+    const { core } = budgetOf(gib).limits
+    const { dedupQuotas, markers, revocations } = new Usage(core)
+    const quotaBytes = {
+      channelsSubscribersAndMessages: core.maxMemory,
+      dedupKeys: (dedupQuotas.keys.max + dedupQuotas.producers.max) * costs.keyHeap,
+      ephemeralMessages: core.maxMemory * (2 * ephemeralLimits.memoryShare + ephemeralLimits.valuesShare),
+      purges: markers.max * (costs.channel + recordOverhead),
+      revocations: revocations.quota.max * costs.revocation,
+    }
+    const sum = Object.values(quotaBytes).reduce((a, b) => a + b)
+    t.comment(`${gib} GiB: ${Math.round((100 * sum) / (gib * 2 ** 29))} % of the heap`)
+    compare(t, sum, '<=', gib * 2 ** 29, `${gib} GiB`)
   }
   t.end()
 })

@@ -64,7 +64,7 @@ test('on a node with tokens', async (t) => {
       t.match(reply, /^400 .* has the unknown field/, `${route} ${advice}`)
       t.match(reply, advice)
     }
-    t.equal(server.node.revocations?.byUser.size, 0, 'nobody is revoked')
+    t.equal(server.node.revocations?.count, 0, 'nobody is revoked')
   })
 
   await t.test('a known field is refused where it would have no effect', async (t) => {
