@@ -7,6 +7,7 @@ import { once } from 'node:events'
 import { type AddressInfo, createServer, type ListenOptions, type Server, type Socket } from 'node:net'
 import type { Moves } from '../../core/balancer.js'
 import { type Limit, NodeError } from '../../shared/errors.js'
+import { openAcceptQueue } from '../runtime/accept-queue.js'
 import { plainAddress } from '../runtime/address.js'
 import { AlignedInterval } from '../runtime/clock.js'
 import { visitInSlices } from '../runtime/fair-slices.js'
@@ -93,6 +94,7 @@ export class HttpServer {
   readonly #handshakes: Handshakes | undefined
   /** The connections that were accepted since the accept queue was last resized. */
   #accepts = { count: 0, sinceMs: 0 }
+  readonly #acceptQueue = openAcceptQueue()
   #isConfirming = false
   #timer: AlignedInterval | undefined
 
@@ -207,6 +209,13 @@ export class HttpServer {
     context.workQueue.recordAccept()
     this.#resizeBacklog()
 
+    const checksQueue = origin === 'own' && context.workQueue.isFlooded && !context.options.standardSockets
+    if (checksQueue && this.#acceptQueue.isAbandoned(socket)) {
+      socket.destroy()
+      this.#dropAbandoned()
+      return undefined
+    }
+
     // A socket has no remote address if its client has already closed the connection.
     if (remoteAddress === undefined) {
       socket.destroy()
@@ -229,6 +238,11 @@ export class HttpServer {
     }
     handshakes.add({ socket, address, onSecure, onAbandoned })
     return undefined
+  }
+
+  /** Where one client has given up while it waited to be accepted, the next ones probably have too. */
+  #dropAbandoned(): void {
+    for (const server of [this.#server, ...this.#otherServers]) this.#acceptQueue.dropAbandoned(server)
   }
 
   /**

@@ -3,6 +3,7 @@
 // internals, the public API is used instead.
 import { writeSync } from 'node:fs'
 import { type Server, Socket, type SocketConstructorOpts, type TcpSocketConnectOpts } from 'node:net'
+import { missing } from '../../shared/missing.js'
 import { shared } from '../json/string-end.js'
 
 export interface Receiver {
@@ -81,7 +82,7 @@ export const connectBuffered = (options: TcpSocketConnectOpts): Socket => {
 }
 
 /** Returns the file descriptor of a socket. It is negative if the socket has closed, and on Windows. */
-export const findDescriptor = (socket: Socket): number =>
+export const findDescriptor = (socket: Socket | Server): number =>
   (socket as unknown as { readonly _handle?: { readonly fd?: number } | null })._handle?.fd ?? -1
 
 /** Passes all input of a socket to the receiver, whether or not the socket uses the shared read buffer. */
@@ -106,10 +107,14 @@ const createBufferedSocket = (handle: AcceptedHandle, keepAliveMs: number): Sock
 
 /** The native handle of an accepted TCP connection, before node:net has wrapped it in a socket. */
 interface AcceptedHandle {
+  open(descriptor: number): void
   setNoDelay(on: boolean): void
   setKeepAlive(on: boolean, afterSeconds: number): void
   readonly useUserBuffer?: unknown
 }
+
+/** The type of a TCP handle that is a connection, and not a server. */
+const socketHandleType = 0
 
 type Accept = (this: ListeningHandle, status: number, handle: AcceptedHandle | undefined) => void
 
@@ -123,6 +128,15 @@ const handleOf = (server: Server) => (server as unknown as { readonly _handle?: 
 
 /** Sets how many connections may wait in the kernel's accept queue. Those that are already waiting stay. */
 export const setBacklog = (server: Server, backlog: number): void => handleOf(server)?.listen?.(backlog)
+
+/** Gives a listening server a connection that was accepted without node:net. */
+export const passConnection = (server: Server, descriptor: number): void => {
+  const listener = handleOf(server) ?? missing()
+  const Handle = listener.constructor as new (type: number) => AcceptedHandle
+  const handle = new Handle(socketHandleType)
+  handle.open(descriptor)
+  listener.onconnection?.(0, handle)
+}
 
 /**
  * Makes a listening server create sockets that use the shared read buffer. Returns false, and changes nothing, if this

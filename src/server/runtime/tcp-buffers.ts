@@ -1,8 +1,8 @@
 // Limits and measures the kernel's buffers of one TCP socket. node:net has no methods for that, so this calls the C
 // library. On other systems than Linux, the buffers have no limit and always seem empty.
 import type { Socket } from 'node:net'
-import { refuseOption } from '../../shared/errors.js'
 import type { Report } from '../../shared/report.js'
+import { IPPROTO_TCP, loadFfi, openLibc, SO_MEMINFO, SOL_SOCKET, TCP_INFO, TCP_NOTSENT_LOWAT } from './libc.js'
 import { findDescriptor } from './socket-internals.js'
 
 export interface TcpUsage {
@@ -22,13 +22,6 @@ export interface TcpBuffers {
 
 export const noUsage: TcpUsage = { bytes: 0, ackedBytes: 0, unsentBytes: 0 }
 
-/** The levels and names of socket options, from socket(7) and tcp(7). */
-const SOL_SOCKET = 1
-const SO_MEMINFO = 55
-const IPPROTO_TCP = 6
-const TCP_INFO = 11
-const TCP_NOTSENT_LOWAT = 25
-
 const optionNames = new Map([
   [SO_MEMINFO, 'SO_MEMINFO'],
   [TCP_INFO, 'TCP_INFO'],
@@ -40,21 +33,9 @@ const memoryInfo = { receiveAt: 0, sendAt: 20, size: 24 }
 /** The same for `tcpi_bytes_acked` and `tcpi_notsent_bytes` in `struct tcp_info`. */
 const tcpInfo = { ackedAt: 120, unsentAt: 144, size: 148 }
 
-/** Loads node:ffi without its warning, which would break the format of the log and gives an operator nothing to do. */
-const loadFfi = (): typeof import('node:ffi') => {
-  const { emitWarning } = process
-  process.emitWarning = () => {}
-  const ffi = process.getBuiltinModule('node:ffi')
-  process.emitWarning = emitWarning
-  return ffi ?? refuseOption('a node needs the module node:ffi: start it with Node.js 26.15 or later')
-}
-
 class LinuxTcpBuffers implements TcpBuffers {
   readonly #ffi = loadFfi()
-  readonly #library = this.#ffi.dlopen(null, {
-    getsockopt: { arguments: ['i32', 'i32', 'i32', 'pointer', 'pointer'], return: 'i32' },
-    setsockopt: { arguments: ['i32', 'i32', 'i32', 'pointer', 'u32'], return: 'i32' },
-  })
+  readonly #library = openLibc()
   /** The value of an option, and its size. All calls share them. */
   readonly #value = new ArrayBuffer(152)
   readonly #words = new Uint32Array(this.#value)

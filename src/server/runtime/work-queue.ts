@@ -496,14 +496,18 @@ export class WorkQueue {
     return nowMs
   }
 
+  get #hasManySubscribers(): boolean {
+    const count = this.#accounts.get(ownWork.connections)?.tasks.length ?? 0
+    return count >= backlogLimits.subscribers
+  }
+
   /**
    * Returns how long tasks may run, after sockets, timers and overdue tasks have taken `outsideMs`. That is normally
    * equally long. `isAccepting` is true if more connections may be pending in the kernel.
    */
   #computeSliceMs(outsideMs: number, isAccepting: boolean): number {
     const { floodWeight, minSliceMs, maxSliceMs } = backlogLimits
-    const subscribers = this.#accounts.get(ownWork.connections)?.tasks.length ?? 0
-    const hasBacklog = isAccepting || subscribers >= backlogLimits.subscribers
+    const hasBacklog = isAccepting || this.#hasManySubscribers
     const weight = this.isFlooded ? floodWeight : 1
     const backlogMs = hasBacklog ? Math.min(Math.max(weight * outsideMs, minSliceMs), maxSliceMs) : 0
 
@@ -527,7 +531,9 @@ export class WorkQueue {
 
     if (this.#skippedTurns === 0) this.#skippingSinceMs = nowMs
     const maySkip = this.#skippedTurns < skipLimits.turns && nowMs - this.#skippingSinceMs < skipLimits.ms
-    const skips = hasAccepted && maySkip
+    // In a flood, further subscribers would only give up in the queue, and accepting each costs half of serving it.
+    const hasEnough = this.#hasManySubscribers && this.isFlooded
+    const skips = hasAccepted && maySkip && !hasEnough
     this.#skippedTurns = skips ? this.#skippedTurns + 1 : 0
     if (skips) return
 

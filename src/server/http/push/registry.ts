@@ -41,6 +41,9 @@ interface Shard {
 
 const allShards = Array.from({ length: shardLimits.count }, (_, index) => index)
 
+/** This many consecutive connections share a shard. They lie close together in memory, which makes the check faster. */
+export const shardRun = 32
+
 const expired = new NodeError('unauthorized', 'the token has expired')
 const notReady = createErrorResponse('not_ready', 'the node is not ready: reconnect with the last cursor')
 
@@ -174,7 +177,7 @@ export class PushRegistry implements ShardedWork {
     connection.occupied = request.occupy([], !connection.transport.isPublisher)
 
     this.#charge(connection)
-    connection.shard = this.#opened % shardLimits.count
+    connection.shard = Math.floor(this.#opened / shardRun) % shardLimits.count
     this.#opened++
     for (const evicted of this.#quota.reclaim()) {
       if (!evicted.isClosed) evicted.end(createErrorResponse(displaced.code, displaced.reason, displaced))

@@ -1,8 +1,11 @@
 // The timeouts of a client port, and its limits on connections and buffered bytes.
-import { Server } from 'node:net'
+import { execFileSync } from 'node:child_process'
+import { once } from 'node:events'
+import { connect, Server } from 'node:net'
 import { test } from 'tap'
 import { httpDefaults } from '../../../../src/server/http/limits.js'
 import { floodBacklog } from '../../../../src/server/http/server.js'
+import { maxDropped } from '../../../../src/server/runtime/accept-queue.js'
 import { ownPort } from '../../../../src/server/runtime/listening.js'
 import { advanceClocks, stopClock } from '../../../support/clock.js'
 import { codeOf, jsonOf, type RawConnection } from '../../../support/raw-connection.js'
@@ -111,6 +114,30 @@ test('during a flood, the accept queue shrinks to what the port accepts in a sec
   await accept(1)
   t.strictSame(backlogs.args().flat(), [floodBacklog.min, floodBacklog.min + 2, ownPort.backlog])
 })
+
+for (const [isFlooded, standardSockets, abandoned, accepted, opened] of [
+  [true, false, 20, 2, 1],
+  [true, false, maxDropped + 2, 3, 1],
+  [true, true, 20, 21, 21],
+  [false, false, 20, 21, 21],
+] as const) {
+  const name = `of ${abandoned} clients that have given up, ${opened - 1} are read (flood ${isFlooded}, standard ${standardSockets})`
+  test(name, { skip: process.platform !== 'linux' }, async (t) => {
+    const server = await TestServer.set(t, { standardSockets })
+    const { context, connections } = server.server.server
+    t.intercept(context.workQueue, 'isFlooded', { value: isFlooded })
+    const accepts = t.capture(context.workQueue, 'recordAccept')
+    const opens = t.capture(connections, 'open', connections.open)
+    // This process accepts nothing until the other one has closed its connections.
+    const giveUp = `for (let i = 0; i < ${abandoned}; i++) net.connect(${server.port}, '127.0.0.1', function () { this.destroy() })`
+    execFileSync(process.execPath, ['--eval', giveUp])
+    const waiting = connect(server.port, '127.0.0.1')
+    t.teardown(() => waiting.destroy())
+    waiting.write('GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n')
+    t.match(String(await once(waiting, 'data')), 'HTTP/1.1 200', 'the client behind them is served')
+    t.strictSame([accepts.calls.length, opens.calls.length], [accepted, opened])
+  })
+}
 
 test('limits the connections of one address', async (t) => {
   const server = await TestServer.set(t, { maxConnectionsPerAddress: 1 })

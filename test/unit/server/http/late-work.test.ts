@@ -3,7 +3,7 @@
 import { type Test, test } from 'tap'
 import { type AuthRequest, anonymous, type Identity } from '../../../../src/server/http/access/authenticator.js'
 import { httpDefaults } from '../../../../src/server/http/limits.js'
-import { pingLead } from '../../../../src/server/http/push/registry.js'
+import { pingLead, shardRun } from '../../../../src/server/http/push/registry.js'
 import { StepLoop } from '../../../../src/server/node/step-loop.js'
 import { unsubscribeCodes } from '../../../../src/server/protocols/centrifugo/codes.js'
 import type { CentrifugoSocket } from '../../../../src/server/protocols/centrifugo/socket.js'
@@ -148,7 +148,7 @@ test('a check visits only its shards, and the free pings of a user are for all s
   clock.ms += 1000
   pushRegistry.check(clock.ms, [0])
   await rest()
-  t.equal(countPinged(), 2)
+  t.equal(countPinged(), shardRun)
   for (let shard = 1; shard < shardLimits.count; shard++) pushRegistry.check(clock.ms, [shard])
   await rest()
   t.equal(countPinged(), maxFreeItems)

@@ -225,6 +225,18 @@ test('a backlog of new subscribers is served in long slices', async (t) => {
   await parts.drain()
 })
 
+test('in a flood, the port accepts subscribers only as fast as the queue serves them', async (t) => {
+  const { subscribers, minSliceMs } = backlogLimits
+  const parts = setUp()
+  const run = countTasks(parts)
+  await run(1, 0, true)
+  for (let i = 0; i < subscribers; i++) parts.add('new', 'a')
+  t.strictSame(await run(1, 0, true), [0], 'a burst is accepted first')
+  t.intercept(parts.queue, 'isFlooded', { value: true })
+  t.strictSame(await run(2, 0, true), [minSliceMs, 0])
+  await parts.drain()
+})
+
 test('in a flood, the queue gets more time than accepting, until the accept queue has been empty', async (t) => {
   const parts = setUp()
   const { queue } = parts
