@@ -107,10 +107,10 @@ export const overdueLimits = { afterMs: 250, sliceMs: 100, maxSliceMs: 250 }
 /**
  * Node.js accepts one connection in each turn of the event loop. While connections arrive, the queue therefore skips up
  * to `turns` turns in a row, within `ms` of the first one. Overdue work waits too, or a node that is late with its pings
- * would accept only a few connections a second, and no publisher could reach it. `ms` is long, because one pause under a
- * container's CPU limit would use up a short time.
+ * would accept only a few connections a second, and no publisher could reach it. `ms` is shorter than the slice
+ * that follows, or a node that is short of CPU time would do little but accept.
  */
-export const skipLimits = { turns: 64, ms: 1000 }
+export const skipLimits = { turns: 64, ms: 30 }
 
 /**
  * The node has a backlog if connections are still arriving after the skipped turns, or if `subscribers` new subscribers
@@ -509,7 +509,7 @@ export class WorkQueue {
     const { floodWeight, minSliceMs, maxSliceMs } = backlogLimits
     const hasBacklog = isAccepting || this.#hasManySubscribers
     const weight = this.isFlooded ? floodWeight : 1
-    const backlogMs = hasBacklog ? Math.min(Math.max(weight * outsideMs, minSliceMs), maxSliceMs) : 0
+    const backlogMs = hasBacklog ? Math.max(weight * Math.min(outsideMs, maxSliceMs), minSliceMs) : 0
 
     // Raise the limit of the slice by the time that reading input has taken. Otherwise a crowd of clients that are each
     // too light to be throttled would starve the queue. That time counts twice, because reading is only half of what

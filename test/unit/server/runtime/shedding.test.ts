@@ -203,6 +203,7 @@ test('all work yields to a burst of connections, for a limited number of turns a
   t.strictSame(await run(1, 0, false), [1], 'the burst has ended')
 
   parts.queue.defer(parts.work('ping', 0))
+  parts.clock.ms += overdueLimits.afterMs
   t.strictSame(await run(2, skipLimits.ms / 2, true), [0, 0], 'the ping is overdue')
   parts.queue.recordAccept()
   parts.clock.ms += skipLimits.ms / 2
@@ -250,6 +251,12 @@ test('in a flood, the queue gets more time than accepting, until the accept queu
   const acceptMs = 20
   await run(1, acceptMs - 1, true)
   t.equal((await run(skipLimits.turns, 0, true)).at(-1), backlogLimits.floodWeight * acceptMs)
+  const { floodWeight, maxSliceMs } = backlogLimits
+  t.strictSame(
+    await run(2, maxSliceMs, true),
+    [0, floodWeight * maxSliceMs],
+    'also on a node that is short of CPU time',
+  )
   t.strictSame([await run(1, 0, false), queue.isFlooded], [[1], false])
   await parts.drain()
 })
