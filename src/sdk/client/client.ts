@@ -106,9 +106,14 @@ export interface RevokeOptions {
 export interface Revoked {
   readonly answered: readonly string[]
   readonly missing: readonly string[]
-  /** The nodes that have synced the change to their `--state-file`. Absent if no node that answered has such a file. */
+  /**
+   * The nodes that have synced the change to their `--state-file`. Absent if no node has to save the change.
+   */
   readonly saved?: readonly string[]
-  /** The nodes that could not write their `--state-file` in time. They keep trying. Present together with `saved`. */
+  /**
+   * The nodes that would forget the change if all nodes stopped, because they have no `--state-file` or could not write
+   * it in time. Present together with `saved`.
+   */
   readonly unsaved?: readonly string[]
 }
 
@@ -150,6 +155,9 @@ const placeholderBaseUrl = 'http://no-page.invalid'
  * A client of one Carillon cluster. It publishes and subscribes through any node, and fails over between nodes
  * automatically. All subscriptions share one connection. An idle client (no subscriptions, no pending publishes) does
  * not keep the process alive.
+ *
+ * A client supports 1,000 subscriptions with 10,000 channels in total. For more, create further clients or embed a
+ * node.
  */
 export class Client<Channels extends object = AnyChannels> implements AsyncDisposable {
   readonly #machine: ClientMachine
@@ -263,13 +271,21 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
 
   /**
    * Publishes a JSON object, or the bytes of a `Uint8Array` or `ArrayBuffer`, to one or more channels. The message is
-   * delivered once, even if the client has to retry at another node.
-   * Messages published in the same tick are batched into one request, and all messages of a client keep
-   * their order. Only while the token function fails, a channel that awaits its grant lets other channels pass. A message published to several channels has one id, and reaches each subscription once.
+   * delivered once, even if the client has to retry at another node. A message published to several channels has one
+   * id, and reaches each subscription once. Values that JSON cannot represent, such as buffers, `Map` or `NaN`, are
+   * refused instead of being changed silently.
    *
    * Rejects with `UnknownOutcomeError` if the message may or may not have been stored. To retry safely, publish the
    * message again with that error's `key`. After `RefusedError`, `UnreachableError` or `ClosedError`, the message was
    * not stored. For values that are worthless a second later, see {@link PublishOptions.ephemeral}.
+   *
+   * Messages published in the same tick are batched into one request, and all messages of a client keep their order. If
+   * a node refuses one message of a batch, only that publish fails:
+   * - A token may be outdated, so the client tries a new one before it reports `forbidden`. Later messages wait for
+   *   that retry. If it was in vain, further forbidden messages fail without a retry for a while.
+   * - An authentication error is retried too, because nodes may disagree while a secret is rotated.
+   * - While the token function fails, a channel that awaits its grant lets other channels pass.
+   * - Once a node has refused a message above 1 MiB for its size, the client applies that limit itself for ten seconds.
    *
    * @example
    * ```ts
@@ -602,6 +618,9 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
    * Ends any back-off, and replaces the subscriptions' connection if it has gone silent. Call it when the app returns
    * to the foreground or the network changes. In browsers, the client does that itself. The call also requests a new
    * token, which shows whether the client's user is still signed in.
+   *
+   * A browser's client also checks its connection after its tab was frozen, or restored with the back button. Such a
+   * tab leaves its presence rooms, and rejoins them when the user returns.
    */
   checkConnection(): void {
     this.#step({ type: 'check', renewsToken: true })

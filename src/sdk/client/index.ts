@@ -26,6 +26,14 @@ const mayPublishFrames = (): boolean => !isFetchReplaced()
  * Creates a {@link Client} for the cluster at `options.servers`. The client connects when it is first used. To declare
  * the message type of each channel, pass a type argument: `connect<{ orders: Order }>(…)`.
  *
+ * In Node.js:
+ * - HTTP requests use the same dispatcher as `fetch`, so undici's `setGlobalDispatcher` and `NODE_USE_ENV_PROXY` apply,
+ *   as for a proxy or a private CA. A WebSocket may bypass that dispatcher, unless you set `transport: 'sse'`.
+ * - Replace `globalThis.fetch` only after importing the client, or publishes can bypass your replacement. If it has no
+ *   web streams, like node-fetch, the client polls instead of using SSE.
+ * - In a reconnect storm, a node may accept few new connections. A publisher that gets none for a second batch stays
+ *   with its node, and sends one batch at a time for 30 seconds.
+ *
  * @example
  * ```ts
  * import { connect } from 'carillon/client'

@@ -35,6 +35,7 @@ export interface SubscribeOptions {
    * - A cursor or message id: after that position.
    */
   readonly from?: string | undefined
+  /** Persists the cursor, so that the subscription resumes after the application restarts. */
   readonly store?: Store | undefined
   /** The subscription is closed when this signal aborts. */
   readonly signal?: AbortSignal | undefined
@@ -68,8 +69,20 @@ export interface SubscribeOptions {
    */
   readonly onRemoved?: ((error: RefusedError) => unknown) | undefined
   /**
-   * Receives the error that ends the subscription. Also receives errors from the handler and from saving the cursor,
-   * which do not end the subscription.
+   * Receives the subscription's errors. Default: the client's `onError`, which always gets the token errors that are
+   * retried. A `for await` loop throws the error that ends it.
+   *
+   * | `code` | Cause | The subscription |
+   * | --- | --- | --- |
+   * | `handler_failed` | The handler or a callback threw | Continues with the next event |
+   * | `transport_failed` | Connections open, but messages do not get through | Falls back to another transport |
+   * | `token_failed` | The token function threw or timed out | Retries with back-off |
+   * | `other_user` | The token function returned a token of another user | Waits for the client's own user |
+   * | `unauthorized` | The token was refused | Retries, but ends if the token is fixed or the user is banned |
+   * | `store_failed` | `load` or `save` threw | Ends after `load`, and continues after `save` |
+   * | `forbidden` | The user may not subscribe | Ends |
+   * | `bad_channel`, `bad_cursor`, `bad_request`, `too_large` | The subscription is invalid | Ends |
+   * | `not_found` | A URL in `servers` has the wrong path | Ends, as do all others |
    */
   readonly onError?: ((error: CarillonError) => unknown) | undefined
 }
@@ -102,6 +115,9 @@ export interface Owner {
  *
  * The subscription survives node failures and token renewals. It ends only when it is closed, or on an error that
  * trying another node cannot fix.
+ *
+ * If a node hangs instead of closing the connection, the client leaves it within about 15 seconds, or after
+ * `idleTimeoutMs` behind a single proxy.
  */
 export class Subscription<Events = BusEvent> implements AsyncIterable<Events>, AsyncDisposable {
   readonly #owner: Owner

@@ -11,6 +11,10 @@ import type { AnyChannels, Message, Selection } from '../client/public.js'
  *   }
  * }
  * ```
+ *
+ * Once you declare a channel, declare every channel that a hook uses. Any other name is "not assignable to parameter of
+ * type 'Target'". Names must not overlap: `doc:${string}` also matches `doc:7:typing`, so give the shorter name the
+ * type `object`, or a suffix such as `:changes`. A pattern gets the types of the channels that it matches.
  */
 // biome-ignore lint/suspicious/noEmptyInterface: applications add to this interface
 export interface Register {}

@@ -44,6 +44,11 @@ export interface LiveDataResult<Data> extends HookStatus {
  * - after a gap, or after more than 10 s without a connection, in which a publish may have failed. All tabs notice
  *   those together, so the jitter is then at least 5 s. A shorter failover causes no request.
  *
+ * If a request fails, the hook keeps the previous `data`, sets `error`, and tries again. Status 401 or 403, or a
+ * redirect to a login page, drops `data` instead. The hook then waits for the next message, a reconnect or `retry`.
+ *
+ * Each hook sends its own requests, so call it once for each URL, and pass the data down.
+ *
  * @example
  * ```tsx
  * import { useLiveData } from 'carillon/react'

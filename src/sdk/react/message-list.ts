@@ -12,6 +12,9 @@ export interface ListOptions {
    * Keeps only the newest message of each `channel`, as for metrics, or of each `sender`, as for cursors. A message
    * takes the place of the one that it replaces. Messages have a sender if the publisher's token has `"sender": true`.
    * With `channel`, a message to several channels is listed once for each, so use `channel` as the key of a row.
+   *
+   * After a gap, any value could be stale. With `from: 'last'`, the hook therefore discards the values, and fetches the
+   * current ones.
    */
   readonly latestBy?: 'channel' | 'sender' | undefined
   /**

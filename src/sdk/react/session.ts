@@ -17,6 +17,9 @@ export interface SessionOptions extends Omit<ConnectOptions, 'token' | 'signal'>
    * page's cookies, when it needs another channel and before its tokens expire. The response is a token as text, or
    * `{ "token": "…", "grants": […] }`. Status 401 or 403, or a redirect to an HTML page, means that the user is signed
    * out. Other failures are retried.
+   *
+   * If a firewall refuses the request for its size, the client requests the grants in parts. So the token itself must
+   * not depend on the channels.
    */
   readonly tokenUrl?: string | undefined
   /** Replaces `tokenUrl`, and works as in `connect`. A function returns null if the user is signed out. */
@@ -24,6 +27,12 @@ export interface SessionOptions extends Omit<ConnectOptions, 'token' | 'signal'>
   /**
    * Called if `user` gets no more tokens, because the session has expired or another tab has changed the user. The
    * hooks then show nothing, and resume if the same user signs in again.
+   *
+   * Meanwhile the hooks send no requests to your API, the client is disconnected with the status `waiting`, and
+   * publishes wait until their timeout.
+   *
+   * It is not called for a visitor. If your token route refuses visitors, show them no components that subscribe, which
+   * would wait for a token.
    */
   readonly onSignedOut?: (() => unknown) | undefined
 }

@@ -38,8 +38,11 @@ const knownOptions = ['from', 'limit', 'latestBy', 'maxAgeMs', 'onStatus']
  * When the target or an option changes:
  * - Channels that stay keep their messages, and resume without a loss or a repetition. Only ephemeral messages can be
  *   lost meanwhile.
- * - Added channels start at `from`. Their replay follows the messages that the hook already has. It can repeat a message
- *   that was also published to a channel that stays.
+ * - The messages of removed channels disappear in the same rendering.
+ * - Added channels start at `from`. Their replay follows the messages that the hook already has. A message that was also
+ *   published to a channel that stays is listed once. With `latestBy: 'sender'`, the replay replaces only older messages.
+ * - A pattern stays if the new one covers it or is covered by it, as with `doc:*` and `doc:1:*`. One that only overlaps
+ *   the old pattern starts at `from`.
  * - A new `from`, other than `now`, starts all channels again at that position, with an empty list.
  *
  * @example
@@ -66,6 +69,10 @@ export function useSubscription<const Given extends Target>(
  * Passes each message and gap to the handler of the latest rendering, and keeps no list. So a message renders nothing
  * unless the handler sets state. If the handler returns a promise, its next event waits for that promise, while other
  * hooks continue. Its errors go to the provider's `onError`.
+ *
+ * With a `from` such as `last:50`, the replay of an added or regained channel can repeat a message that the handler has
+ * received. Compare `id` if that matters. A slow handler also finishes the messages that had arrived before the user
+ * lost their channel.
  *
  * @example
  * ```ts

@@ -18,7 +18,7 @@ export interface AdapterOptions {
   readonly channel?: string | undefined
   /**
    * The minimum interval between two publishes by one Socket.IO server, in milliseconds. Events emitted in between are
-   * sent as one batch. Default: 10.
+   * sent as one batch. 0 lowers latency, but needs a much higher retention count. Default: 10.
    */
   readonly batchMs?: number | undefined
   /**

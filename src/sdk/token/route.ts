@@ -38,7 +38,10 @@ type Awaitable<Value> = Value | PromiseLike<Value>
 export interface TokenRouteOptions extends Pick<SignOptions, 'keyId'> {
   /** The text of the nodes' secret file, or a private `CryptoKey`. */
   readonly secret: string | SigningKey
-  /** Returns the signed-in user, or nothing for a visitor, who gets status 401. */
+  /**
+   * Returns the signed-in user, or nothing for a visitor, who gets status 401. To give visitors public channels, return
+   * a guest's id. An id with `*` gets status 403, so encode that character.
+   */
   readonly user: (request: Request) => Awaitable<TokenUser | null | undefined>
   /**
    * Returns what the user may use of the requested channels. A name permits subscribing to exactly that channel, or

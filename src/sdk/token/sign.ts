@@ -37,6 +37,8 @@ export const toSigningKey = async (key: string | SigningKey): Promise<SigningKey
  * `key` is the text of the nodes' secret file (HS256), or a private `CryptoKey` (RS256 or ES256). Rejects with
  * TypeError for any other key, and for a lifetime that is not positive.
  *
+ * It also rejects a `sub` that nodes refuse, and a grant above 6 KiB.
+ *
  * @example
  * ```ts
  * import { signToken } from 'carillon/token'

@@ -59,7 +59,7 @@ export interface Gap {
    * - `unknown_cursor`: the subscription's cursor refers to nodes that this cluster does not know.
    * - `log_replaced`: the cursor comes from another cluster or another JetStream stream.
    * - `data_lost`: acknowledged messages may be gone. The nodes that held them died before the others had copied them,
-   *   a majority restarted together or was removed, or a node merged with a separately founded cluster.
+   *   a majority restarted together or was removed, or two clusters met and one discarded its messages.
    */
   readonly reason: 'evicted' | 'purged' | 'unknown_cursor' | 'log_replaced' | 'data_lost' | (string & {})
   /** The id of the oldest message that is still retained. */

@@ -27,7 +27,7 @@ export interface BackoffOptions {
   readonly maxMs: number
 }
 
-/** The options of `connect`. All durations are in milliseconds. */
+/** The options of `connect`. All durations are in milliseconds. An unknown option throws TypeError. */
 export interface ConnectOptions {
   /**
    * The URLs of nodes, or of a proxy in front of the nodes. One reachable node is enough. In a browser, an entry may
@@ -39,6 +39,28 @@ export interface ConnectOptions {
   /**
    * The transport for receiving messages. `auto` tries WebSocket, then server-sent events (SSE), then long polling.
    * `ws` and `sse` fall back to long polling. With `sse` and `poll`, publishes use no WebSocket either. Default: `auto`.
+   *
+   * **Fallback.** If a transport opens but messages do not get through, the client does without compression after three
+   * connections in a row without progress. After three more, it tries the next transport. A WebSocket that falls silent
+   * is given up at its second timeout in a row. `onError` gets `transport_failed` for each step. The client tries its
+   * preferred transport again after 30 seconds, and doubles that delay up to ten minutes.
+   *
+   * **Size limits.** After status 413, or a proxy's status 403 for more than 1 KiB, the client halves a request that it
+   * has merged. Publishes go in smaller batches. Subscriptions without a WebSocket take turns in short polls, which
+   * delays a message by up to 2 seconds. A single message or subscription is never split.
+   *
+   * **Publishes** use the WebSocket of the subscriptions. Without one, a browser, or Node.js without an outbound proxy,
+   * opens a socket after ten requests, and closes it after 30 seconds without one. That socket keeps no process alive,
+   * and does not make its user count as online, but it counts in `carillon_subscribers`. If it closes before a
+   * response, the client repeats the request over HTTP, and fails with `UnknownOutcomeError` if that is refused. These
+   * publishes always go over HTTP:
+   * - those made while no socket is open, retries, and batches above 16,384 characters;
+   * - all with a replaced `fetch` in Node.js;
+   * - all of a browser client without `token`, because a cookie may name another user by then. Subscriptions and
+   *   ephemeral messages keep the cookies with which their socket opened, so create a new client for each user.
+   *
+   * Without subscriptions, ephemeral messages get such a socket too. The client asks for a response after 32 of them or
+   * ten seconds, so a dead connection loses no more than those.
    */
   readonly transport?: 'auto' | TransportName | undefined
   /**
@@ -46,6 +68,10 @@ export interface ConnectOptions {
    * before a token expires, when it needs a channel that its tokens do not permit, and after a node has refused a
    * token. If the function fails or times out, the client calls it again. If it returns a token of another user than
    * before, the client reports `other_user`, disconnects, and sends nothing until it gets a token of its own user.
+   *
+   * The client's user is the `sub` of its first token that has one. So a visitor's client without `sub` becomes the
+   * first user who signs in. While the client waits for its own user, its calls wait until their timeout. A request
+   * that was already sent still completes.
    */
   readonly token?: Token | undefined
   /**
@@ -58,7 +84,13 @@ export interface ConnectOptions {
    * time for its upload. The same timeout applies to each call of the token function. Default: 5 s.
    */
   readonly attemptTimeoutMs?: number | undefined
-  /** The total time for which a publish is retried, across all nodes, before it is rejected. Default: 30 s. */
+  /**
+   * The total time for which a publish is retried, across all nodes, before it is rejected. Default: 30 s.
+   *
+   * Under overload, messages queue up in the client, and the excess fails with `UnreachableError`. Lower the timeout if
+   * an old message is worthless, and raise it for large messages on slow links. A publish can fail up to 250 ms early,
+   * because no retry starts that late.
+   */
   readonly publishTimeoutMs?: number | undefined
   /**
    * How long a publish may wait for further messages to fill its batch, like `linger.ms` in Kafka. An isolated message
@@ -68,7 +100,10 @@ export interface ConnectOptions {
   readonly lingerMs?: number | undefined
   /** How long a long poll waits for messages. Default: 25 s. */
   readonly pollTimeoutMs?: number | undefined
-  /** The client reconnects if it receives nothing on a WebSocket or SSE connection for this long. Default: 40 s. */
+  /**
+   * The client reconnects if it receives nothing on a WebSocket or SSE connection for this long. Keep it above the
+   * nodes' `--heartbeat-interval`. Default: 40 s.
+   */
   readonly idleTimeoutMs?: number | undefined
   /**
    * The interval at which a node pings the client's WebSocket or SSE connection. A client that has no such connection,

@@ -2,6 +2,9 @@
 
 `Client` is the blocking client, and `carillon.aio.AsyncClient` is the asyncio client. All durations are in seconds. See
 docs/guides/python.md.
+
+niquests installs `urllib3-future` in place of urllib3. `Client` and `write_stream` then raise RuntimeError, with a
+command that keeps both packages.
 """
 
 from ._blocking import Client, Presence, Subscription, Watcher

@@ -60,6 +60,20 @@ class BaseClient:
         either. The client fails over to another server if a server does not respond within `attempt_timeout` seconds. A
         long poll waits up to `poll_timeout` seconds for a message. `dumps` serializes a message to JSON, as str or
         bytes. Raises TypeError or ValueError for an invalid argument, as all methods do.
+
+        - Servers are used round-robin, and one that fails moves to the end of the list for a minute. Failed attempts
+          are logged as warnings to the logger `carillon`.
+        - The token function is called again shortly before its token expires, and when a node refuses the token. Give
+          its network requests their own timeout. The client stays the user of its first token. After a token of another
+          user, it logs a warning, and calls wait for its own user until their timeout.
+        - `ssl_context` is for a private CA or a client certificate. From 3.13 on, Python refuses a CA certificate
+          without the extension `keyUsage`.
+        - `dumps`, such as `orjson.dumps`, must return one valid JSON object. The client does not parse the result, so
+          never pass untrusted text through it unchanged.
+        - Arguments are not converted. Pass `secret.get_secret_value()` for pydantic's `SecretStr`, and `str(name)` for
+          a lazy string of Django.
+        - The client reads `HTTP_PROXY`, `HTTPS_PROXY` and `NO_PROXY` now. It follows no redirects, which could leak the
+          token.
         """
         check_text('tenant', tenant)
         check_duration('poll_timeout', poll_timeout)

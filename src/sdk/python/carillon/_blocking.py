@@ -32,7 +32,11 @@ from ._types import CarillonError, Change, History, Message, Occupancy, Occupanc
 
 
 class Client(BaseClient):
-    """A blocking client. All threads of a process can share it, and it keeps working after a fork."""
+    """A blocking client. All threads of a process can share it, and it keeps working after a fork.
+
+    Leaving a `with` block closes its connections. You can create it before gevent's monkey-patching. Do not configure
+    `gevent.Timeout` to raise OSError or TimeoutError, which the client would take for a socket error, and retry.
+    """
 
     def _check_libraries(self) -> None:
         check_urllib3()
@@ -58,6 +62,11 @@ class Client(BaseClient):
 
         An `ephemeral` message lives only until `ttl` or its successor. It is not stored, may be lost without
         a gap, and takes neither `key` nor `min_replicas`. Its result has an empty `id`.
+
+        `timeout` includes all retries. With 0, each server is tried once, and with `math.inf` there is no limit. The
+        client limits the rate of its retries, so under overload a publish can fail sooner. It tries a new token before
+        it reports `forbidden`. `traceparent` is a W3C trace context, which subscribers receive. The calls of several
+        threads can be reordered.
         """
         batch = [(channel, message, key)]
         results = self.publish_batch(
@@ -79,6 +88,8 @@ class Client(BaseClient):
 
         Each item is `(channel, message)` or `(channel, message, key)`. Raises the same errors as publish(), or
         PartialBatchError if a concurrent request uses one of the idempotency keys for a different message.
+
+        The request is never split, so it must fit the size limit of any proxy.
         """
         return self._publish_batch(
             messages, timeout, min_replicas, ttl=ttl, traceparent=traceparent, ephemeral=ephemeral
@@ -225,6 +236,8 @@ class Client(BaseClient):
 
         Raises RefusedError, or UnreachableError if no node confirms the subscription within `timeout` seconds. Once
         subscribed, the client reconnects without a time limit.
+
+        `start` may also be `last:90s`, for the messages of the last 90 seconds. Load your initial data after this call.
         """
         subscription = Subscription(describe_channels(channels, patterns), start, on_caught_up, on_expired)
         return subscription._open(self, timeout)
@@ -473,6 +486,9 @@ class Subscription(EventReader, _Iterator[Event]):
     """An iterator of Message and Gap events, for use by one thread.
 
     The iteration ends only when close() is called, and raises RefusedError if the client loses access.
+
+    `cursor` advances only when you request the next event. After an exception or a `break`, a subscription from it
+    therefore repeats the current event. Inside the loop, save the message's `id` instead.
     """
 
 
@@ -490,6 +506,8 @@ class Presence(RoomReader, _Iterator[Change]):
     The first Change describes the initial list. This client stays in the room only while the application keeps
     iterating: it drops out if processing one change takes longer than 40 seconds. The iteration ends only when close()
     is called, and raises RefusedError if the client loses access.
+
+    `members` maps each id to its info, and `states` maps each id to its state. In a large room, only `count` is set.
     """
 
     def update(self, state: object, timeout: float = 30) -> None:

@@ -163,6 +163,13 @@ class PublishQueue:
 
     A message that is refused fails alone: it is logged, and the next flush() raises its error. After any other failed
     request, the queue sends nothing more, and every call raises that request's error.
+
+    So subscribers never see a hole after an outage. Flush the queue before you close the client, and do not share it
+    between processes or event loops.
+
+    A batch that is too large for a node or a firewall is split. Once a node has refused a message above 256 KiB for its
+    size, the queue applies that limit itself for ten seconds. Later messages wait while a forbidden one is retried with
+    a new token, but for at most a fifth of the time.
     """
 
     def __init__(

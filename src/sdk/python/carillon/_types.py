@@ -51,7 +51,7 @@ class Gap:
     - `unknown_cursor`: the cursor refers to nodes that this cluster does not know.
     - `log_replaced`: the cursor comes from another cluster or another JetStream stream.
     - `data_lost`: acknowledged messages may be gone. The nodes that held them crashed before the others had copied
-      them, a majority restarted together or was removed, or a node merged with a separately founded cluster.
+      them, a majority restarted together or was removed, or two clusters met and one discarded its messages.
     """
 
     reason: str
@@ -63,7 +63,7 @@ class Revoked:
 
     `answered` names the nodes and workers that have confirmed the change. `missing` names the nodes and workers that
     have not, which receive the change when they are reachable again. `saved` names the nodes that have synced the
-    change to their `--state-file`, and `unsaved` those that could not.
+    change to their `--state-file`, and `unsaved` those that have no such file, or could not write it.
     """
 
     answered: list[str]

@@ -71,7 +71,13 @@ _MAX_TIMER_SECONDS = 3600
 
 
 class AsyncClient(BaseClient):
-    """An asyncio client that all tasks can share. Its methods have the arguments, results and errors of Client's."""
+    """An asyncio client that all tasks can share. Its methods have the arguments, results and errors of Client's.
+
+    - The token function may be async.
+    - Subscriptions share one long poll. At high message rates, one subscription with many channels is more efficient.
+    - Successive event loops, such as one `asyncio.run` per Celery task, can share a client. If you close a loop
+      manually, run `loop.shutdown_asyncgens()` first.
+    """
 
     async def publish(
         self,
@@ -89,6 +95,16 @@ class AsyncClient(BaseClient):
 
         Concurrent calls share requests, and are stored in the order of the calls. Each keeps its own result, error and
         timeout. If the task is cancelled, the message may or may not be stored.
+
+        - A call begins when it is awaited or its task starts. Do not change the message before then.
+        - A call that is cancelled or raises UnknownOutcomeError may still be stored after later ones. Give it a `key`
+          if you plan to retry.
+        - Limit a call with `timeout` instead of `asyncio.wait_for`. A cancellation does not tell the client that a node
+          hangs, so later calls would try that node again.
+        - A call waits for the earlier ones, so a hung node delays all by about `attempt_timeout`. A call that needs
+          more `min_replicas` than there are nodes delays the others until its timeout, so give such messages their own
+          client.
+        - Calls of publish_batch() and ephemeral messages are not part of this order.
         """
         check_publish_options(timeout, min_replicas, ttl, traceparent, ephemeral)
         item = self._encode_item(channel, message, key, ttl, traceparent)

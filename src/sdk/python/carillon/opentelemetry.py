@@ -1,6 +1,13 @@
 """Makes both clients create spans when it is imported, following OpenTelemetry's semantic conventions for messaging.
 
 This module wraps the clients' methods, so a program that does not import it does not need opentelemetry-api.
+
+- A publish queue creates one span for each batch, in the trace of the batch's first message. So do not share a queue
+  between requests.
+- Concurrent publishes of the asyncio client each have their own span. The messages of a resumable stream have no trace.
+- Inside a generator, or if you pass a subscription's iterator to another function, the consumer spans are recorded but
+  not made active.
+- An exception in the loop's body ends the consumer span, but does not mark it as failed.
 """
 
 from __future__ import annotations
