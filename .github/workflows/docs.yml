@@ -19,9 +19,14 @@ jobs:
       - uses: actions/setup-node@v7
         with:
           node-version: 26
+      - uses: actions/setup-python@v7
+        with:
+          python-version: '3.15'
       - uses: actions/configure-pages@v6
         id: pages
         if: github.event_name == 'push'
+      # This builds the type declarations, from which the library reference is generated.
+      - run: npm ci
       - run: npm ci && npm run build
         working-directory: docs/.vitepress
         env:

@@ -15,11 +15,17 @@ const sidebar = readFileSync(fromHere('../README.md'), 'utf8')
   .map((section) => ({
     text: section.split('\n')[0],
     collapsed: false,
-    items: Array.from(section.matchAll(/^- \[(.+?)\]\((.+?)\.md\)/gm), ([, text, page]) => ({
+    items: Array.from(section.matchAll(/^- \[(.+?)\]\((.+?)\.md(#.+?)?\)/gm), ([, text, page, anchor = '']) => ({
       text,
-      link: `/${page}`,
+      link: `/${page}${anchor}`,
     })),
   }))
+
+/** The pages of library-reference.js. They are not VitePress's, so `target` keeps its router from loading them. */
+const libraries = [
+  { text: 'JavaScript API', link: '/api/javascript/index.html', target: '_self' },
+  { text: 'Python API', link: '/api/python/carillon.html', target: '_self' },
+]
 
 /** Gives headings the same anchors as on GitHub, so that one link works in both places. */
 const slugify = (title) =>
@@ -66,7 +72,7 @@ export default defineConfig({
   },
   themeConfig: {
     logo,
-    sidebar,
+    sidebar: [...sidebar, { text: 'Libraries', collapsed: false, items: libraries }],
     nav: sidebar.map(({ text, items }) => ({ text, link: items[0].link })),
     outline: [2, 3],
     search: { provider: 'local', options: { detailedView: true } },
@@ -77,6 +83,7 @@ export default defineConfig({
   },
   vite: {
     plugins: [homePage],
+    publicDir: fromHere('public'),
     // The pages are outside this folder, so they would not find its node_modules.
     resolve: { alias: [{ find: /^vue(\/server-renderer)?$/, replacement: `${fromHere('node_modules/vue')}$1` }] },
     // Mermaid is large, but only pages with a diagram load it.
