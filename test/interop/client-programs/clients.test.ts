@@ -47,7 +47,7 @@ const published = async (node: string, channel: string): Promise<readonly number
 }
 
 test('the documentation lists the tested client libraries', (t) => {
-  t.ok(readText('docs/guides/writing-a-client.md').includes(table()), table())
+  t.ok(readText('docs/reference/platforms.md').includes(table()), table())
   t.end()
 })
 

@@ -111,7 +111,7 @@ export const programs: readonly Program[] = [
 
 const labels = { publish: 'publish', poll: 'poll', events: 'SSE', socket: 'WebSocket' } as const
 
-/** The table of docs/guides/writing-a-client.md. */
+/** The table of docs/reference/platforms.md. */
 export const table = (): string =>
   [
     '| Library | Version | Tested with | Notes |',

@@ -88,7 +88,7 @@ test('the printed node and API key serve the whole application', async (t) => {
     await bus.publish('user:17', { text: 'hello' })
     await until('the message has arrived', () => lines.includes('hello'))
     isBanned = true
-    await run(blockWith('docs/guides/revoking-access.md', "'forever'").replace('42', '17'), { bus })
+    await run(blockWith('docs/guides/channels-and-permissions.md', "'forever'").replace('42', '17'), { bus })
     await until('it has stopped', () => lines.includes('Stopped:'))
     const refusal = errors.find((error) => Object(error).code === 109)
     t.match(refusal, { message: /the user is banned/ })

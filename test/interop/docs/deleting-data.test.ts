@@ -7,7 +7,7 @@ import { startNode } from '../../support/test-nodes.js'
 import { requirePackage } from '../debian.js'
 import { run, source } from '../python/python.js'
 import { Site } from '../tryton/site.js'
-import { blockWith, read } from './markdown.js'
+import { blockWith, read, readExample } from './markdown.js'
 
 const guide = 'docs/guides/deleting-data.md'
 const channelsOf = (user: number): string[] => [`user:${user}`, `response:${user}:a`, `cancel:response:${user}:a`]
@@ -72,7 +72,7 @@ test("the example in Python does the same, with the guide's permissions", async 
   const [, permissions] = /`(publish=user.*?)`/.exec(read(guide)) ?? []
   const cwd = t.testdir({
     'api-keys': `${apiKey} ${permissions}\n`,
-    'erase.py': blockWith(guide, 'def erase_user'),
+    'erase.py': readExample('deleting-data/erase.py'),
     'main.py': erasing,
     'bus.py': `import os, carillon\nbus = carillon.Client(os.environ['SERVER'], token='${apiKey}')`,
   })

@@ -19,7 +19,7 @@ import { until } from '../../support/until.js'
 import { launch, openPage } from '../browser/view.js'
 import { startProxy } from '../proxies/proxy.js'
 import { Site } from '../tryton/site.js'
-import { blockWith } from './markdown.js'
+import { blockWith, readExample } from './markdown.js'
 import { reactProjectWith, toJavaScript } from './project.js'
 
 const printed = (code: string): string => blockWith('docs/guides/channels-and-permissions.md', code)
@@ -69,8 +69,10 @@ process.env['CARILLON_JWT_SECRET'] = jwtSecret
 
 const folder = reactProjectWith(tap, {
   'route.js': toJavaScript(printed('createTokenRoute')),
-  'sharing.js': toJavaScript(blockWith('docs/guides/revoking-access.md', 'function unshare')),
-  'express.js': toJavaScript(printed('express.Router')),
+  'guests.js': toJavaScript(printed('guestId').replace('@/session', '@/visitor')),
+  'visitor.js': "export const currentUser = () => undefined\nexport const guestId = () => 'x7'",
+  'sharing.js': toJavaScript(printed('function unshare')),
+  'express.js': toJavaScript(readExample('permissions/express.js')),
   'permissions.js': 'export const authorize = ({ channels }) => channels',
   'server.js': `import express from 'express'
     import { tokens } from './express.js'
@@ -79,9 +81,9 @@ const folder = reactProjectWith(tap, {
       next()
     }
     export const app = express().use(logIn, tokens)`,
-  'by-hand.js': toJavaScript(printed('function issueTokens')),
-  'mobile.js': blockWith('docs/guides/mobile.md', 'getToken({ channel })').replace(/^import .*/, ''),
-  'document.tsx': printed('function Document'),
+  'by-hand.js': toJavaScript(readExample('permissions/issue-tokens.ts')),
+  'mobile.js': readExample('mobile/subscription-token.js').replace(/^import .*/m, ''),
+  'document.tsx': readExample('permissions/document.tsx'),
   'plain.js': printed('async token(').replace("'/push'", JSON.stringify(proxy)),
   'session.js': "export const currentUser = (request) => ({ id: request.headers.get('cookie').slice(5) })",
   'backend.js': 'export const bus = globalThis.backend',
@@ -257,6 +259,16 @@ test('without React, the page gets its documents, but no pattern that it makes u
   t.equal(await outcomeOf(`publish('doc:${id}', {})`), 'forbidden')
   for (const target of ["'doc:other'", "'doc'", "'doc:*'", "{ patterns: '*' }", "'user:bob'"])
     t.equal(await outcomeOf(`subscribe(${target}, { onError() {} }).ready`), 'forbidden', target)
+})
+
+test("a visitor with a guest's ID gets the public channel, and no other", async (t) => {
+  const guests = await load('guests.js')
+  const token = async () => (await guests.POST(new Request('http://app/', { method: 'POST' }))).json()
+  const bus = connect({ ...unhurried, servers: [proxy], token, onError: () => {} })
+  t.teardown(() => bus.close())
+  await t.resolves(bus.subscribe('news').ready)
+  await t.rejects(bus.subscribe('user:ann').ready, { code: 'forbidden' })
+  await t.rejects(bus.publish('news', {}), { code: 'forbidden' })
 })
 
 test('the route works in Express', async (t) => {

@@ -1,18 +1,14 @@
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { createInterface } from 'node:readline'
-import { transformSync } from 'esbuild'
 import { io } from 'socket.io-client'
 import { type Test, test } from 'tap'
 import { freePort } from '../../support/free-port.js'
 import { Inbox } from '../../support/push-clients.js'
 import { TcpProxy } from '../../support/tcp-proxy.js'
 import { embed } from '../../support/test-nodes.js'
-import { blockWith } from './markdown.js'
-import { projectWith } from './project.js'
-
-const recipe = (text: string): string =>
-  transformSync(blockWith('docs/integrations/frameworks.md', text), { loader: 'ts' }).code
+import { blockWith, readExample } from './markdown.js'
+import { projectWith, toJavaScript } from './project.js'
 
 /** Starts a script of the project. Its lines of output go to an inbox. */
 const start = (t: Test, cwd: string, ...args: string[]) => {
@@ -55,7 +51,11 @@ const trpcClient = `
 
 test('a tRPC client resumes at another server, whether or not it has received an event', async (t) => {
   const node = await embed(t, { peerListen: '127.0.0.1:0', retentionCount: 100 })
-  const cwd = projectWith(t, { 'router.js': recipe('initTRPC'), 'server.js': trpcServer, 'client.js': trpcClient })
+  const cwd = projectWith(t, {
+    'router.js': toJavaScript(readExample('frameworks/trpc-router.ts')),
+    'server.js': trpcServer,
+    'client.js': trpcClient,
+  })
   const servers = [1, 2, 3].map(() => start(t, cwd, 'server.js', node.address))
   const ports = await Promise.all(servers.map(async ({ lines }) => Number(await lines.nth(0))))
   const balancer = await TcpProxy.open(t)

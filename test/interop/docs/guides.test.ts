@@ -7,7 +7,7 @@ import { connect } from '../../../src/sdk/client/index.js'
 import { Cli } from '../../support/cli.js'
 import { ProcessCluster } from '../../support/node-processes.js'
 import { until } from '../../support/until.js'
-import { blockWith } from './markdown.js'
+import { readExample } from './markdown.js'
 import { projectWith } from './project.js'
 
 const secret = 'a secret that is long enough to sign tokens'
@@ -19,7 +19,7 @@ const startScript = (t: Test, path: string, ...args: string[]): Cli => {
 }
 
 /** Prints the type of each frame, or the number in a message. It refreshes each token over 2 s before it expires. */
-const subscriber = `${blockWith('docs/guides/writing-a-client.md', 'runConnection')}
+const subscriber = `${readExample('clients/subscriber.js')}
   import { signToken } from 'carillon'
   const [channel, ...servers] = process.argv.slice(2)
   const sign = () => signToken({ sub: 'ann', subscribe: 'orders' }, '${secret}', { expiresIn: 5 })

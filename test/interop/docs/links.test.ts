@@ -2,7 +2,18 @@ import { existsSync, readdirSync } from 'node:fs'
 import { dirname, join, normalize } from 'node:path'
 import { test } from 'tap'
 import { wholeProgram } from '../../support/program.js'
-import { anchorsOf, codeBlocks, designNotes, documents, linksOf, read, root, testGuides } from './markdown.js'
+import {
+  anchorsOf,
+  codeBlocks,
+  designNotes,
+  documents,
+  examplePrograms,
+  findMisquote,
+  linksOf,
+  read,
+  root,
+  testGuides,
+} from './markdown.js'
 
 test('every link between documents leads somewhere', (t) => {
   for (const document of [...documents, ...designNotes, ...testGuides, 'CHANGELOG.md', 'SECURITY.md']) {
@@ -16,19 +27,41 @@ test('every link between documents leads somewhere', (t) => {
   t.end()
 })
 
-test('the guides to the tests name only files that exist, and quote only lines that those files have', (t) => {
+test('the guides to the tests name only files that exist, and all their TypeScript is an excerpt', (t) => {
   for (const guide of testGuides) {
     const text = read(guide)
     for (const [path] of text.matchAll(/(?<![\w/])(?:src|test)\/[\w/.-]+\.ts\b/g))
       t.ok(existsSync(join(root, path)), `${guide}: ${path}`)
-    for (const { code } of codeBlocks(text).filter(({ language }) => language === 'ts')) {
-      const [heading = '', ...lines] = code.split('\n').map((line) => line.trim())
-      const path = heading.replace('// ', '')
-      const source = read(path)
-      const outdated = lines.filter((line) => line !== '// …' && !source.includes(line))
-      t.strictSame(outdated, [], `${guide} quotes ${path}`)
-    }
+    for (const { excerptOf, line } of codeBlocks(text).filter(({ language }) => language === 'ts'))
+      t.ok(excerptOf, `${guide}:${line}`)
   }
+  t.end()
+})
+
+test('an excerpt has only lines of its file, in their order, and marks what it leaves out', (t) => {
+  for (const document of [...documents, ...testGuides]) {
+    for (const { excerptOf, code, line } of codeBlocks(read(document)))
+      if (excerptOf) t.equal(findMisquote(code, read(excerptOf)), undefined, `${document}:${line} quotes ${excerptOf}`)
+  }
+
+  const source = 'one\n  two\n\n  three\nfour\n'
+  t.equal(findMisquote('# docs/a\ntwo\nthree\n', source), undefined, 'indentation and empty lines do not count')
+  t.equal(findMisquote('# docs/a\none\n  # …\nfour\n', source), undefined)
+  t.equal(findMisquote('# docs/a\none\nfour\n', source), '\none\nfour\n', 'an omission needs its mark')
+  t.equal(findMisquote('# docs/a\nfour\n# …\none\n', source), '\none\n', 'the order counts')
+  t.equal(findMisquote('# docs/a\nthr\n', source), '\nthr\n', 'a part of a line is not enough')
+  t.end()
+})
+
+test('a page links to each file that it quotes, and some page links to each example', (t) => {
+  const linkedFiles = (document: string) => linksOf(read(document)).map((link) => join(dirname(document), link))
+  const pages = documents.filter((document) => document.startsWith('docs/'))
+  for (const page of pages) {
+    for (const { excerptOf } of codeBlocks(read(page)))
+      if (excerptOf) t.ok(linkedFiles(page).includes(excerptOf), `${page}: ${excerptOf}`)
+  }
+  const linked = pages.flatMap(linkedFiles)
+  for (const path of examplePrograms) t.ok(linked.includes(path), path)
   t.end()
 })
 

@@ -1,11 +1,19 @@
 import { readdirSync, readFileSync } from 'node:fs'
 import { basename, join } from 'node:path'
-import { docsPages } from '../../support/docs-files.js'
+import { docsFiles, docsPages } from '../../support/docs-files.js'
 import { root } from '../../support/paths.js'
 
 export { root }
 
 export const read = (path: string): string => readFileSync(join(root, path), 'utf8')
+
+/** Returns a file of docs/examples, such as `python/subscriber.py`. */
+export const readExample = (path: string): string => read(`docs/examples/${path}`)
+
+/** The programs that pages link to, relative to the root. The rest of docs/examples is the tutorial's application. */
+export const examplePrograms: readonly string[] = docsFiles.filter((path) =>
+  /^docs\/examples\/(?!server\/|web\/)[\w-]+\/(?!__pycache__)/.test(path),
+)
 
 /** Every document for users and contributors, relative to the root. */
 export const documents: readonly string[] = [
@@ -34,16 +42,40 @@ export interface CodeBlock {
   readonly notRun: string | undefined
   /** The test that runs it in place of snippets.test.ts: the path in `<!-- tested by: … -->` above the block. */
   readonly testedBy: string | undefined
+  /** The file that it quotes: the path in a comment on its first line. Tests run that file, and not the block. */
+  readonly excerptOf: string | undefined
 }
 
 export const codeBlocks = (text: string): readonly CodeBlock[] =>
   [...text.matchAll(/(?:<!-- (not run|tested by): ([^\n]*?) -->\n)?^```(\w*)\n(.*?)^```$/gms)].map((match) => ({
     notRun: match[1] === 'not run' ? match[2] : undefined,
     testedBy: match[1] === 'tested by' ? match[2] : undefined,
+    excerptOf: /^(?:\/\/|#|--) ((?:docs|src|test)\/\S+)\n/.exec(match[4] ?? '')?.[1],
     language: match[3] ?? '',
     code: match[4] ?? '',
     line: text.slice(0, match.index).split('\n').length,
   }))
+
+/** Returns the lines without indentation and without empty lines, each between two line breaks. */
+const normalizeLines = (text: string): string => `\n${text}\n`.replace(/\s*\n\s*/g, '\n')
+
+/**
+ * Returns the first passage of an excerpt that the source does not have, or has only before an earlier passage. A
+ * comment with `…` separates two passages.
+ */
+export const findMisquote = (excerpt: string, source: string): string | undefined => {
+  const withoutPath = excerpt.slice(excerpt.indexOf('\n'))
+  const passages = withoutPath.split(/^\s*(?:\/\/|#|--) …$/m).map(normalizeLines)
+  const lines = normalizeLines(source)
+  let position = 0
+  for (const passage of passages) {
+    const start = lines.indexOf(passage, position)
+    if (start === -1) return passage
+    // The passage's last line break is also the first of the next line.
+    position = start + passage.length - 1
+  }
+  return undefined
+}
 
 /** Returns the first code block of a document that contains this text. */
 export const blockWith = (document: string, text: string): string => {

@@ -1,4 +1,4 @@
-// The tokens that docs/migrating/centrifugo.md prints open no private channel of another user, on any front end.
+// The tokens that docs/guides/mobile.md prints open no private channel of another user, on any front end.
 import { test } from 'tap'
 import { signToken } from '../../../src/index.js'
 import { PlainClient } from '../../support/centrifugo.js'
@@ -8,7 +8,7 @@ import { read } from './markdown.js'
 const jwtSecret = 'k'.repeat(32)
 
 /** The claims of each new token in the guide's diffs. All are for user 42. */
-const printed = [...read('docs/migrating/centrifugo.md').matchAll(/^\+(\{"sub".*)$/gm)].map(([, text = '']) => {
+const printed = [...read('docs/guides/mobile.md').matchAll(/^\+(\{"sub".*)$/gm)].map(([, text = '']) => {
   const { iat: _, exp: __, ...claims } = JSON.parse(text)
   return claims
 })

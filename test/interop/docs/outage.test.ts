@@ -14,7 +14,7 @@ import { connectUser } from '../../support/occupancy.js'
 import { until } from '../../support/until.js'
 import { requirePackage } from '../debian.js'
 import { requireVenv, source } from '../python/python.js'
-import { blockWith } from './markdown.js'
+import { blockWith, readExample } from './markdown.js'
 import { projectWith, toJavaScript } from './project.js'
 
 const printed = (guide: string, text: string): string => blockWith(`docs/guides/${guide}.md`, text)
@@ -45,13 +45,13 @@ test('while all nodes are down', async (t) => {
     'feeds.js': toJavaScript(printed('online-status', 'runFeeds')),
     'invalidate.js': `${importBus}${printed('recipes', "publish('cache'")}`,
     'erase.js': printed('deleting-data', 'bus.purge'),
-    'ban.js': `${importBus}${printed('revoking-access', "ban: 'forever'")}`,
+    'ban.js': `${importBus}${printed('channels-and-permissions', "ban: 'forever'")}`,
     'tokens.js': tokenServer,
     'jwt-secret': jwtSecret,
     'bus.py': `import carillon\nSERVERS = ${servers}\nbus = carillon.Client(SERVERS, token='${apiKey}')`,
-    'erase.py': `${printed('deleting-data', 'def erase_user')}erase_user('42')`,
+    'erase.py': `${readExample('deleting-data/erase.py')}erase_user('42')`,
     'myapp.py': myapp,
-    'main.py': printed('python', 'FastAPI(lifespan'),
+    'main.py': readExample('llm-streaming/fastapi_app.py'),
   })
   const pythonEnv = { PYTHONPATH: source, PYTHONDONTWRITEBYTECODE: '1', CARILLON_API_KEY: apiKey }
   const node = (file: string) => run([join(folder, file)], '', {}, process.execPath)

@@ -10,18 +10,20 @@ import { readText } from '../../support/paths.js'
 import { serve } from '../../support/serve.js'
 import { until, waitLimitMs } from '../../support/until.js'
 import { launch } from '../browser/view.js'
-import { blockWith, read } from './markdown.js'
+import { blockWith, read, readExample } from './markdown.js'
 import { reactProjectWith } from './project.js'
 
 const document = 'docs/guides/recipes.md'
 const recipe = (text: string): string => blockWith(document, text)
 
-const components = ['Room', 'Metrics', 'Notifications', 'Wave', 'Cursors', 'OfflineBanner']
+const components = ['Room', 'Metrics', 'Notifications', 'Wave', 'OfflineBanner']
 
 /** Bundles the components of the guide to React. They use the page's client. */
 const bundleHooks = async (t: Test): Promise<string> => {
   const files = components.map((name) => [`${name}.tsx`, blockWith('docs/guides/react.md', `function ${name}(`)])
+  files.push(['cursors.tsx', readExample('react/cursors.tsx')])
   const contents = `${components.map((name) => `import { ${name} } from './${name}.tsx'`).join('\n')}
+    import { Cursors } from './cursors.tsx'
     import { CarillonProvider } from 'carillon/react'
     import { createRoot } from 'react-dom/client'
     createRoot(document.querySelector('main')).render(

@@ -31,8 +31,11 @@ test('the commands for tokens, other origins and TLS work as they stand', (t) =>
   writeFileSync(join(folder, 'carillon'), `#!/bin/sh\nexec "${process.execPath}" "${built}" "$@"\n`, { mode: 0o755 })
   const readCommands = (page: string) => codeBlocks(read(page)).filter(({ language }) => language === 'sh')
   const blocks = readCommands('docs/operations/security.md')
+  const revoking = readCommands('docs/guides/channels-and-permissions.md').filter(({ code }) =>
+    code.includes('carillon revoke'),
+  )
   // The commands that revoke a user need the cluster that the first three blocks start and try.
-  blocks.splice(3, 0, ...readCommands('docs/guides/revoking-access.md'))
+  blocks.splice(3, 0, ...revoking)
   writeFileSync(join(folder, 'guide.sh'), `ip link set lo up\n${blocks.map(commandOf).join('')}`)
   // Not the variables of the test: they would also load its modules.
   const env = { PATH: `${folder}:${process.env['PATH']}`, HOME: folder, ...limitsEnv() }

@@ -13,7 +13,7 @@ import { carillon as built, fromRoot } from '../../support/paths.js'
 import { until, waitLimitMs } from '../../support/until.js'
 import { discard, launch, openPage } from '../browser/view.js'
 import { requirePackage } from '../debian.js'
-import { type CodeBlock, codeBlocks, documents, read, root } from './markdown.js'
+import { type CodeBlock, codeBlocks, documents, read, readExample, root } from './markdown.js'
 
 /** Nothing listens there. */
 const nowhere = 'http://127.0.0.1:2'
@@ -40,8 +40,20 @@ const programs: { readonly [language: string]: Program } = {
 
 const clientGuide = 'docs/guides/writing-a-client.md'
 
-/** True for the example publishers of the guide to writing a client. */
-const isPublisher = ({ language }: CodeBlock): boolean => ['go', 'java', 'php', 'ruby'].includes(language)
+type Snippet = Pick<CodeBlock, 'language' | 'code' | 'line'>
+
+/** The example publishers of the guide to writing a client. */
+const publishers: readonly Snippet[] = ['publisher.go', 'Publisher.java', 'publisher.php', 'publisher.rb'].map(
+  (name) => ({
+    language: Object.keys(programs).find((language) => name.endsWith(`.${programs[language]?.extension}`)) ?? '',
+    code: readExample(`clients/${name}`),
+    line: 1,
+  }),
+)
+
+/** True if the block is a whole program that no other test runs. */
+const isSnippet = ({ language, notRun, testedBy, excerptOf }: CodeBlock): boolean =>
+  language in programs && (notRun ?? testedBy ?? excerptOf) === undefined
 
 interface Result {
   readonly code: number | null
@@ -70,14 +82,14 @@ const withPorts = (code: string, urls: readonly string[]): string =>
 const withEnd = (code: string): string => code.replace(/^(carillon subscribe \w+)$/gm, '$1 --from earliest --count 1')
 
 /** The recipes use the `bus` that the first block of their document connects. */
-const withBus = (document: string, { language, code }: CodeBlock): string => {
+const withBus = (document: string, { language, code }: Snippet): string => {
   if (language !== 'js' || !code.includes('bus.') || code.includes('connect(')) return code
   const first = codeBlocks(read(document)).find((each) => each.language === 'js' && each.code.includes('connect('))
   return `${first?.code.replace('await bus.close()\n', '')}${code}await bus.close()\n`
 }
 
 /** Runs a block in the folder of its document, where it finds the files of the blocks before it. */
-const run = (t: Test, document: string, block: CodeBlock, urls: readonly string[]): Promise<Result> => {
+const run = (t: Test, document: string, block: Snippet, urls: readonly string[]): Promise<Result> => {
   const { extension, command } = programs[block.language] as Program
   const file = `line-${block.line}.${extension}`
   const folder = join(t.testdirName, document.replace(/\W+/g, '-'))
@@ -126,16 +138,12 @@ test('the code in the documents runs', async (t) => {
   installIn(t.testdirName)
   const cluster = await ClusterCommand.start(t, 3)
   for (const document of documents.filter((path) => path === 'README.md' || path.startsWith('docs/'))) {
-    const blocks = codeBlocks(read(document)).filter(
-      ({ language, notRun, testedBy }) => language in programs && (notRun ?? testedBy) === undefined,
-    )
+    const blocks = codeBlocks(read(document)).filter(isSnippet)
     const readers: Promise<void>[] = []
     for (const block of blocks) {
       const name = `${document}:${block.line}`
-      // The example publishers must fail over to the next node.
-      const urls = isPublisher(block) ? [nowhere, ...cluster.urls] : cluster.urls
       const check = async (): Promise<void> => {
-        const { code, output } = await run(t, document, block, urls)
+        const { code, output } = await run(t, document, block, cluster.urls)
         t.equal(code, 0, name, { output })
       }
       // A reader waits for the publish in a later block.
@@ -144,12 +152,17 @@ test('the code in the documents runs', async (t) => {
     }
     await Promise.all(readers)
   }
+
+  for (const publisher of publishers) {
+    const { code, output } = await run(t, clientGuide, publisher, [nowhere, ...cluster.urls])
+    t.equal(code, 0, `the publisher in ${publisher.language} fails over to the next node`, { output })
+  }
 })
 
 test('no example of a guide hangs while all nodes are down', async (t) => {
   t.testdir({})
   installIn(t.testdirName)
-  const isExample = (block: CodeBlock): boolean => block.language === 'js' && !block.notRun && !block.testedBy
+  const isExample = (block: CodeBlock): boolean => block.language === 'js' && isSnippet(block)
   const check = async (document: string, block: CodeBlock): Promise<void> => {
     const { code, output } = await run(t, document, block, [nowhere, nowhere, nowhere])
     const hasReportedOutage = code === 1 && output.includes('UnreachableError')
@@ -168,8 +181,6 @@ test('no example of a guide hangs while all nodes are down', async (t) => {
 
 test('the example publishers retry temporary errors with the same key, and stop at permanent ones', async (t) => {
   t.testdir({})
-  const publishers = codeBlocks(read(clientGuide)).filter(isPublisher)
-  t.equal(publishers.length, 4)
   let statuses: readonly number[] = []
   let requests: { readonly text: string; readonly ms: number }[] = []
   const server = createServer(async (request, response) => {
@@ -192,7 +203,7 @@ test('the example publishers retry temporary errors with the same key, and stop 
     }
   }
 
-  const givesUp = async (block: CodeBlock): Promise<void> => {
+  const givesUp = async (block: Snippet): Promise<void> => {
     const { code, output } = await run(t, clientGuide, block, [nowhere, nowhere, nowhere])
     t.ok(code && output.includes('publish not confirmed'), `${block.language}: all nodes are down`, { output })
   }

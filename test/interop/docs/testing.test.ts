@@ -1,18 +1,19 @@
-// Runs the tests of docs/guides/testing.md as they are printed, with Vitest and pytest. Each suite must also fail for
-// an application that has the bugs which the guide promises to find.
+// Runs the tests in docs/examples/testing, which docs/guides/testing.md explains, with Vitest and pytest.
+// Each suite must also fail for an application that has the bugs which the guide promises to find.
 import { writeFileSync } from 'node:fs'
-import { delimiter, dirname, join } from 'node:path'
+import { basename, delimiter, dirname, join } from 'node:path'
 import { test } from 'tap'
 import { run } from '../../support/cli.js'
 import { carillon } from '../../support/paths.js'
 import { waitLimitMs } from '../../support/until.js'
 import { requirePackage } from '../debian.js'
 import { source } from '../python/python.js'
-import { blockWith, codeBlocks, read } from './markdown.js'
+import { examplePrograms, read, readExample } from './markdown.js'
 import { reactProjectWith } from './project.js'
 
 const guide = 'docs/guides/testing.md'
-const printed = (text: string): string => blockWith(guide, text)
+const paths = examplePrograms.filter((path) => path.startsWith('docs/examples/testing/'))
+const examples = Object.fromEntries(paths.map((path) => [basename(path), read(path)]))
 
 /** The time limits of Vitest and the Testing Library are too short for a busy machine. */
 const patience = {
@@ -34,15 +35,8 @@ const optionsTest = `import { expect, test } from 'vitest'
   })`
 
 test('the tests for Vitest pass, and find bugs', async (t) => {
-  const suites = codeBlocks(read(guide)).filter(({ code }) => /^test\(/m.test(code))
-  const application = printed('function announceShipment')
-  const folder = reactProjectWith(t, {
-    ...patience,
-    ...Object.fromEntries(suites.map(({ code, language }, i) => [`guide-${i}.test.${language}`, code])),
-    'options.test.ts': optionsTest,
-    'orders.ts': application,
-    'start-node.ts': printed('function startNode'),
-  })
+  const application = readExample('testing/orders.ts')
+  const folder = reactProjectWith(t, { ...patience, ...examples, 'options.test.ts': optionsTest })
   // Vitest needs a newer Node.js than Carillon does.
   const vitest = (...args: string[]) => {
     const command = [join(folder, 'node_modules/vitest/vitest.mjs'), 'run', '--root', folder, ...args]
@@ -54,17 +48,13 @@ test('the tests for Vitest pass, and find bugs', async (t) => {
 
   const faulty = application.replace(/subscribe: \[.*?\]/, "subscribe: ['user:*']").replace('return false', 'throw 0')
   writeFileSync(join(folder, 'orders.ts'), faulty)
-  t.match(await vitest('guide-1', 'guide-2'), { code: 1, stdout: /Tests {2}2 failed \| 1 passed/ })
+  t.match(await vitest('permissions.test', 'failures.test'), { code: 1, stdout: /Tests {2}2 failed \| 1 passed/ })
 })
 
 test('the tests for pytest pass, and find bugs', async (t) => {
   requirePackage('python3-pytest')
-  const application = printed('def announce_shipment').replace('timeout=2', 'timeout=10')
-  const folder = t.testdir({
-    'conftest.py': printed('@pytest.fixture'),
-    'orders.py': application,
-    'test_orders.py': printed('def test_'),
-  })
+  const application = readExample('testing/orders.py').replace('timeout=2', 'timeout=10')
+  const folder = t.testdir({ ...examples, 'orders.py': application })
   writeFileSync(join(folder, 'carillon'), `#!/bin/sh\nexec node "${carillon}" "$@"\n`, { mode: 0o755 })
   const env = { PATH: [folder, dirname(process.execPath)].join(delimiter), PYTHONPATH: source }
   const pytest = (...args: string[]) =>
@@ -72,6 +62,6 @@ test('the tests for pytest pass, and find bugs', async (t) => {
 
   t.match(await pytest(), { code: 0, stdout: / 3 passed in / })
 
-  writeFileSync(join(folder, 'orders.py'), application.replace('[f"user:{user_id}"]', '["user:*"]'))
+  writeFileSync(join(folder, 'orders.py'), application.replace("[f'user:{user_id}']", "['user:*']"))
   t.match(await pytest('-k', 'not outage'), { code: 1, stdout: / 1 failed, 1 passed/ })
 })

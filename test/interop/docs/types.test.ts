@@ -1,5 +1,5 @@
 import { execFile, spawnSync } from 'node:child_process'
-import { readFileSync } from 'node:fs'
+import { cpSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { promisify } from 'node:util'
@@ -10,7 +10,7 @@ import { compare } from '../../support/compare.js'
 import { startNode } from '../../support/test-nodes.js'
 import { waitLimitMs } from '../../support/until.js'
 import { readExamples, readTooltips } from './examples.js'
-import { blockWith, codeBlocks, documents, read, root } from './markdown.js'
+import { blockWith, codeBlocks, documents, examplePrograms, read, readExample, root } from './markdown.js'
 import { exampleProject, projectWith, reactProjectWith } from './project.js'
 
 const connecting = "import { connect } from 'carillon/client'\n"
@@ -39,10 +39,9 @@ const completedOption = (code: string): string => {
 const snippets = documents
   .filter((document) => document !== 'docs/getting-started/tutorial.md')
   .flatMap((document) =>
-    codeBlocks(read(document)).flatMap(({ language, code, line }) => {
+    codeBlocks(read(document)).flatMap(({ language, code, line, excerptOf }) => {
+      if (excerptOf) return []
       const script = language === 'html' ? /<script type="module">(.*?)<\/script>/s.exec(code)?.[1] : code
-      // The declarations of Next.js do not compile under these settings. soak/packaging/next.test.ts runs that snippet.
-      if (code.includes("from 'next'")) return []
       // This declaration would apply to all other snippets, so it has a test of its own.
       if (code.includes('interface Register')) return []
       const isScript = ['js', 'ts', 'tsx', 'html'].includes(language) && script !== undefined
@@ -56,6 +55,9 @@ const snippets = documents
         : []
     }),
   )
+
+// The declarations of Next.js do not compile under these settings. soak/packaging/next.test.ts runs that program.
+const programs = examplePrograms.filter((path) => /\.(js|tsx?)$/.test(path) && !read(path).includes("from 'next'"))
 
 const typeErrors = `${connecting}
 interface Order { id: number }
@@ -79,6 +81,7 @@ import('carillon/streams').then(({ readStream }) => readStream(bus, 'response:1'
 /** The modules that the routes for Next.js expect from the application. */
 const session = `declare module '@/session' {
   export function currentUser(request?: Request): Promise<{ id: string; isEditor: boolean } | undefined>
+  export function guestId(request: Request): Promise<string>
 }
 declare module '@/email' {
   export function sendEmail(userId: string, text: string): Promise<void>
@@ -122,8 +125,6 @@ const guideModules = {
     'docs/integrations/live-cursors-without-react.md',
     'export function createCursorSender',
   ),
-  'orders.ts': blockWith('docs/guides/testing.md', 'function announceShipment'),
-  'start-node.ts': blockWith('docs/guides/testing.md', 'function startNode'),
 }
 
 tap.before(async () => {
@@ -163,10 +164,11 @@ useBus().publish('chat:1', { text: 1 })
 `
 
 test("the React guide's declaration of channels types its components, and refuses wrong names and messages", (t) => {
-  const blocks = codeBlocks(read('docs/guides/react.md'))
+  const blocks = codeBlocks(read('docs/guides/react.md')).filter(({ excerptOf }) => !excerptOf)
   const compilerOptions = { strict: true, noEmit: true, skipLibCheck: true, module: 'preserve', jsx: 'react-jsx' }
   const cwd = reactProjectWith(t, {
     ...Object.fromEntries(blocks.map(({ line, code }) => [`line-${line}.tsx`, code])),
+    'cursors.tsx': readExample('react/cursors.tsx'),
     'errors.ts': hookTypeErrors,
     'tsconfig.json': JSON.stringify({ compilerOptions: { ...compilerOptions, target: 'es2022', types: [] } }),
   })
@@ -214,7 +216,7 @@ test('the recipes for a board, cursors and an editor compile together with decla
 const withBus = (code: string): string =>
   code.includes('const bus') ? code : `${code}\ndeclare const bus: import('carillon/client').Client\nexport {}`
 
-test('every snippet and every example in the types compiles under strict, and code with type errors does not', (t) => {
+test('every snippet, program and example in the types compiles under strict, and code with type errors does not', (t) => {
   const examples = readExamples().map(([name, code]) => [name, withBus(code)] as const)
   const files = {
     ...Object.fromEntries([...snippets, ...examples]),
@@ -228,6 +230,7 @@ test('every snippet and every example in the types compiles under strict, and co
     ...guideModules,
     'bus.ts': blockWith('docs/guides/recipes.md', "['/push']"),
   })
+  for (const path of programs) cpSync(join(root, path), join(folder, path))
   const settings = {
     strict: true,
     checkJs: true,
@@ -239,7 +242,7 @@ test('every snippet and every example in the types compiles under strict, and co
     paths: { '@/*': [join(folder, '*.ts')] },
   }
   const { options } = ts.convertCompilerOptionsFromJson(settings, folder)
-  const names = Object.keys(files).map((name) => join(folder, name))
+  const names = [...Object.keys(files), ...programs].map((name) => join(folder, name))
   const program = ts.createProgram(names, options)
   const host = { getCanonicalFileName: String, getCurrentDirectory: () => folder, getNewLine: () => '\n' }
   compare(t, snippets.length, '>', 15)

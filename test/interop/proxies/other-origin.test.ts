@@ -6,10 +6,10 @@ import { test } from 'tap'
 import { connect } from '../../../src/sdk/client/index.js'
 import { freePort, host } from '../../support/free-port.js'
 import { ProcessCluster, type TestProcess } from '../../support/node-processes.js'
-import { readText } from '../../support/paths.js'
 import { hangUp } from '../../support/request.js'
 import { until } from '../../support/until.js'
 import { launch, openPage, showInFirefox } from '../browser/view.js'
+import { readExample } from '../docs/markdown.js'
 import { Site } from '../tryton/site.js'
 import { proxies, startProxy } from './proxy.js'
 
@@ -23,10 +23,10 @@ interface Stream {
 const path = '/main/bus/events?channel=news&from=earliest'
 
 /**
- * A page with a plain EventSource behind each proxy, and the function of docs/reference/http-api.md at the node itself.
+ * A page with a plain EventSource behind each proxy, and the example event-source.js at the node itself.
  */
 const createPage = (urls: ReadonlyMap<string, string>, node: string): string => `<script>
-  ${/^function listen.*?^\}/ms.exec(readText('docs/reference/http-api.md'))?.[0]}
+  ${readExample('clients/event-source.js').replace('export ', '')}
   const streams = { 'no proxy': { seen: [] } }
   listen('${node}${path}', ({ type, data }) => type === 'message' && streams['no proxy'].seen.push(JSON.parse(data).message.n))
   for (const [name, url] of ${JSON.stringify([...urls])}) {

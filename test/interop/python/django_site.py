@@ -1,4 +1,4 @@
-"""Uses the Django recipe of docs/guides/python.md, which the test saves as publishing.py."""
+"""Uses docs/examples/python/django_publishing.py, which the test saves as publishing.py."""
 import contextlib
 import uuid
 

@@ -5,29 +5,28 @@ import { run as runCommand } from '../../support/cli.js'
 import { fromRoot, readText } from '../../support/paths.js'
 import { until } from '../../support/until.js'
 import { requirePackage } from '../debian.js'
-import { codeBlocks, read } from '../docs/markdown.js'
+import { blockWith, codeBlocks, read, readExample } from '../docs/markdown.js'
 import { pythons, requireVenv, run, source, startSite } from './python.js'
 
-/** File names for the code blocks of the document, in their order. */
+/** File names for the code blocks of the document that are no excerpts, in their order. */
 const files = [
   'install.sh',
   'bus.py',
   'publish.py',
   'again.py',
-  'subscribe.py',
   'keep_alive.py',
   'history.py',
   'presence.py',
   'occupancy.py',
   'signed.py',
-  'publishing.py',
   'with_asyncio.py',
-  'write_and_read.py',
-  'with_fastapi.py',
-  'with_openai.py',
-  'with_anthropic.py',
-  'with_threads.py',
 ]
+
+const otherFiles = {
+  'subscribe.py': readExample('python/subscriber.py'),
+  'publishing.py': readExample('python/django_publishing.py'),
+  'write_and_read.py': blockWith('docs/guides/llm-streaming.md', 'bus.write_stream'),
+}
 
 const closing = `from contextlib import aclosing, closing
 from carillon import Client
@@ -53,12 +52,13 @@ print('committed')`
 test('the code in docs/guides/python.md runs with the installed module', async (t) => {
   requirePackage('python3-django')
   const { cluster, folder } = await startSite(t)
-  const blocks = codeBlocks(read('docs/guides/python.md'))
+  const blocks = codeBlocks(read('docs/guides/python.md')).filter(({ excerptOf }) => !excerptOf)
   t.equal(blocks.length, files.length, 'every block has a file')
   for (const [i, { code }] of blocks.entries()) {
     const withPorts = code.replace(/http:\/\/127\.0\.0\.1:740(\d)/g, (all, digit) => cluster.urls[digit] ?? all)
     writeFileSync(join(folder, files[i] ?? ''), withPorts)
   }
+  for (const [name, code] of Object.entries(otherFiles)) writeFileSync(join(folder, name), code)
   const permissions = ['--publish', '*', '--subscribe', '*', '--patterns']
   const { stdout: token } = await runCommand(['token', '--secret-file', join(folder, 'jwt-secret'), ...permissions])
   const installed = join(folder, 'installed')

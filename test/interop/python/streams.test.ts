@@ -9,7 +9,7 @@ import { type Chunk, cancelStream, readStream, writeStream } from '../../../src/
 import { run as runCommand } from '../../support/cli.js'
 import { expectStatus } from '../../support/request.js'
 import { until } from '../../support/until.js'
-import { blockWith } from '../docs/markdown.js'
+import { readExample } from '../docs/markdown.js'
 import { clients, pythons, requireVenv, runCases, source, startScript, startSite } from './python.js'
 
 const toText = (chunks: readonly unknown[]): string =>
@@ -82,7 +82,7 @@ test('resumable streams in Python', async (t) => {
   }
 
   await t.test('the FastAPI example streams after its response, and stops only for the owner', async (t) => {
-    writeFileSync(join(folder, 'main.py'), blockWith('docs/guides/python.md', 'FastAPI(lifespan'))
+    writeFileSync(join(folder, 'main.py'), readExample('llm-streaming/fastapi_app.py'))
     writeFileSync(join(folder, 'bus.py'), `SERVERS = ${JSON.stringify(cluster.urls)}`)
     writeFileSync(join(folder, 'myapp.py'), myapp)
     const server = spawn(requireVenv('current', 'uvicorn'), ['--no-access-log', '--port', '0', 'main:app'], {

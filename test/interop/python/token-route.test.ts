@@ -2,10 +2,8 @@
 import { test } from 'tap'
 import { fromRoot } from '../../support/paths.js'
 import { requirePackage } from '../debian.js'
-import { blockWith } from '../docs/markdown.js'
+import { readExample } from '../docs/markdown.js'
 import { runCases, startSite } from './python.js'
-
-const printed = (text: string): string => blockWith('docs/guides/channels-and-permissions.md', text)
 
 const permissions = `def current_user_id(user: int = None):
     return user`
@@ -14,8 +12,8 @@ test('the token route for Python', async (t) => {
   for (const name of ['python3-django', 'python3-fastapi', 'python3-httpx']) requirePackage(name)
   const { env } = await startSite(t)
   const project = t.testdir({
-    'views.py': printed('csrf_exempt'),
-    'main.py': printed('respond_async'),
+    'views.py': readExample('permissions/django_view.py'),
+    'main.py': readExample('permissions/fastapi_route.py'),
     'members.py':
       "def find_memberships(user, ids):\n    return [('1', 'editor')] if user == '7' and '1' in ids else []",
     'permissions.py': permissions,

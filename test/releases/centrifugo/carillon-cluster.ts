@@ -1,4 +1,4 @@
-// Starts Carillon's nodes, and uses them as docs/migrating/centrifugo.md says.
+// Starts Carillon's nodes, and uses them as docs/guides/mobile.md says.
 import { ProcessCluster } from '../../support/node-processes.js'
 import { askAnew, expectStatus, type Reply } from '../../support/request.js'
 import type { Teardown } from '../../support/test-nodes.js'

@@ -2,11 +2,11 @@
 import { missing } from '../../../src/shared/missing.js'
 import { readText } from '../../support/paths.js'
 
-const guide = readText('docs/migrating/centrifugo.md')
+const guide = readText('docs/guides/mobile.md')
 
 /** Returns the first cell of each row under "Differences from Centrifugo". */
 export const readDifferenceTopics = (): string[] => {
-  const section = guide.split(/^## /m).find((each) => each.startsWith('Differences from Centrifugo')) ?? missing()
+  const section = guide.split(/^#+ /m).find((each) => each.startsWith('Differences from Centrifugo')) ?? missing()
   const rows = section.split('\n').filter((line) => line.startsWith('|'))
   // The first two rows are the table's head.
   return rows.slice(2).map((row) => row.split('|')[1]?.trim() ?? '')

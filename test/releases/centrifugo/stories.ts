@@ -17,7 +17,7 @@ export interface Story {
 }
 
 export interface Difference {
-  /** The topic of the row under "Differences from Centrifugo" in docs/migrating/centrifugo.md. */
+  /** The topic of the row under "Differences from Centrifugo" in docs/guides/mobile.md. */
   readonly row: string
   /** The lines that only Centrifugo's transcript has, and those that only Carillon's has. */
   readonly centrifugo: readonly string[]

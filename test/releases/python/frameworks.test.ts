@@ -3,7 +3,7 @@ import { cpSync, mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { type Test, test } from 'tap'
 import { connect } from '../../../src/sdk/client/index.js'
-import { blockWith } from '../../interop/docs/markdown.js'
+import { blockWith, readExample } from '../../interop/docs/markdown.js'
 import { apiKey, secrets } from '../../support/kinds-of-nodes.js'
 import { ProcessCluster } from '../../support/node-processes.js'
 import { fromRoot } from '../../support/paths.js'
@@ -13,8 +13,6 @@ import { unhurried } from '../../support/unhurried.js'
 import { until } from '../../support/until.js'
 import { startProgram, startWebServer } from './programs.js'
 
-const printed = (text: string): string => blockWith('docs/guides/python.md', text)
-
 const gunicorn = 'gunicorn --preload --workers 2 --threads 4 --bind 127.0.0.1:PORT shop:with_django'
 const userCount = 8
 const ordersPerUser = 30
@@ -22,8 +20,11 @@ const ordersPerUser = 30
 const createProject = (urls: readonly string[]) => {
   const folder = scratchFolder()
   cpSync(fromRoot('test/releases/python/shop.py'), join(folder, 'shop.py'))
-  writeFileSync(join(folder, 'bus.py'), printed('SERVERS = ').replace(/\[.*\]/, JSON.stringify(urls)))
-  writeFileSync(join(folder, 'publishing.py'), printed('def publish_on_commit'))
+  writeFileSync(
+    join(folder, 'bus.py'),
+    blockWith('docs/guides/python.md', 'SERVERS = ').replace(/\[.*\]/, JSON.stringify(urls)),
+  )
+  writeFileSync(join(folder, 'publishing.py'), readExample('python/django_publishing.py'))
   mkdirSync(join(folder, 'queue'))
   return { folder, env: { CARILLON_API_KEY: apiKey, QUEUE: join(folder, 'queue') } }
 }

@@ -1,4 +1,4 @@
-// The examples of docs/guides/python.md for FastAPI, OpenAI and Anthropic, with a provider that the test controls.
+// The programs in docs/examples/llm-streaming for FastAPI, OpenAI and Anthropic, with a provider that the test controls.
 import { once } from 'node:events'
 import { writeFileSync } from 'node:fs'
 import type { ServerResponse } from 'node:http'
@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import tap, { type Test, test } from 'tap'
 import { connect } from '../../../src/sdk/client/index.js'
 import { cancelStream, readStream } from '../../../src/sdk/streams/index.js'
-import { blockWith } from '../../interop/docs/markdown.js'
+import { readExample } from '../../interop/docs/markdown.js'
 import { expectStatus } from '../../support/request.js'
 import { scratchFolder } from '../../support/scratch-folder.js'
 import { serve } from '../../support/serve.js'
@@ -14,8 +14,6 @@ import { startNode } from '../../support/test-nodes.js'
 import { unhurried } from '../../support/unhurried.js'
 import { until } from '../../support/until.js'
 import { startProgram, startWebServer } from './programs.js'
-
-const printed = (text: string): string => blockWith('docs/guides/python.md', text)
 
 const node = await startNode(tap)
 const bus = connect({ ...unhurried, servers: [node.url] })
@@ -80,9 +78,9 @@ const prepare = async (t: Test, provider: Provider, files: Readonly<Record<strin
 type Answer = Awaited<ReturnType<Awaited<ReturnType<typeof prepare>>['follow']>> & { stop(): Promise<unknown> }
 
 const startFastApi = async (t: Test, provider: Provider, command: string) => {
-  const myapp = `${printed(`Async${provider}()`)}\ndef current_user_id(): return 1`
+  const myapp = `${readExample(`llm-streaming/with_${provider.toLowerCase()}.py`)}\ndef current_user_id(): return 1`
   const { folder, env, follow } = await prepare(t, provider, {
-    'main.py': printed('FastAPI(lifespan'),
+    'main.py': readExample('llm-streaming/fastapi_app.py'),
     'myapp.py': myapp,
   })
   const { server, url } = await startWebServer(t, command, folder, env)
@@ -140,9 +138,9 @@ const withAnthropic = (code: string): string =>
     .replace('openai', 'anthropic')
     .replace('chat.completions.create(', 'messages.create(max_tokens=9, ')
     .replace('event.choices', '[event]')
-    .replace('choice.delta.content or ""', 'event.delta.text if event.type == "content_block_delta" else ""')
+    .replace("choice.delta.content or ''", 'event.delta.text if event.type == "content_block_delta" else ""')
     .replace(
-      'choice.finish_reason == "stop"',
+      "choice.finish_reason == 'stop'",
       'event.type == "message_delta" and event.delta.stop_reason == "end_turn"',
     )
 
@@ -162,7 +160,7 @@ for (const provider of ['OpenAI', 'Anthropic'] as const) {
   })
 
   test(`${provider} without asyncio`, async (t) => {
-    const example = printed('def interrupt')
+    const example = readExample('llm-streaming/without_asyncio.py')
     const code = provider === 'OpenAI' ? example : withAnthropic(example)
     const { folder, env, follow } = await prepare(t, provider, { 'main.py': code + respondToEachLine })
     const program = startProgram(t, ['python', join(folder, 'main.py')], folder, env)

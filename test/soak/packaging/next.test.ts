@@ -8,7 +8,7 @@ import { transformSync } from 'esbuild'
 import { type Test, test } from 'tap'
 import { launch, View } from '../../interop/browser/view.js'
 import { requireFile } from '../../interop/debian.js'
-import { blockWith } from '../../interop/docs/markdown.js'
+import { blockWith, readExample } from '../../interop/docs/markdown.js'
 import { emptyFolder } from '../../interop/packaging/installed.js'
 import { freePort } from '../../support/free-port.js'
 import { apiKey, jwtSecret, secrets } from '../../support/kinds-of-nodes.js'
@@ -16,7 +16,6 @@ import { fromRoot } from '../../support/paths.js'
 import { startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 
-const recipe = (text: string): string => blockWith('docs/integrations/frameworks.md', text)
 const guide = (text: string): string => blockWith('docs/guides/serverless.md', text)
 
 const page = `
@@ -68,7 +67,7 @@ const createProject = (t: Test, port: number): string => {
     'package.json': '{"type":"module"}',
     'jsconfig.json': '{"compilerOptions":{"paths":{"@/*":["./*"]}}}',
     'session.js': session,
-    'server.js': recipe('getRequestHandler').replace('3000', `${port}`),
+    'server.js': readExample('frameworks/next-server.js').replace('3000', `${port}`),
     'app/layout.js': withoutTypes(guide('function Layout')),
     'app/page.js': page,
     'app/realtime.js': withoutTypes(guide('<CarillonProvider')),
