@@ -1,4 +1,4 @@
-// The capacity in docs/guides/co-editing.md: typists run its `syncDocument` against each of its backends. This prints
+// The capacity of docs/examples/co-editing: typists run its `syncDocument` against each of its backends. This prints
 // how long a keystroke takes to reach the other typists, and the CPU time of the backend, PostgreSQL and the nodes.
 import { randomUUID } from 'node:crypto'
 import { createRequire } from 'node:module'
@@ -9,8 +9,9 @@ import tap, { test } from 'tap'
 import { readProcess } from '../../bench/usage.js'
 import { signToken } from '../../src/index.js'
 import { connect } from '../../src/sdk/client/index.js'
-import { createBackend, createProject, languages, printed } from '../interop/docs/co-editing-backend.js'
+import { createBackend, createProject, languages } from '../interop/docs/co-editing-backend.js'
 import { startServices } from '../interop/docs/database-app.js'
+import { readExample } from '../interop/docs/markdown.js'
 import { cpuMsOf } from '../support/cpu-share.js'
 import { jwtSecret } from '../support/kinds-of-nodes.js'
 import { until } from '../support/until.js'
@@ -21,14 +22,14 @@ const keystrokeMs = 200
 const warmUpMs = 5000
 const measuredMs = 20_000
 
-const services = await startServices(tap, printed('CREATE TABLE'))
+const services = await startServices(tap, readExample('co-editing/schema.sql'))
 const { cluster, db, setRole } = services
 const folder = createProject(tap, {})
 const backend = await createBackend(folder, services)
 
 const requirePackage = createRequire(join(folder, 'server.js'))
 const Y = requirePackage('yjs')
-const { code } = transformSync(printed('function syncDocument'), { loader: 'ts', format: 'cjs' })
+const { code } = transformSync(readExample('co-editing/sync-document.ts'), { loader: 'ts', format: 'cjs' })
 
 /** Node.js has no IndexedDB, which costs the servers nothing. */
 const withoutIndexedDb = {
@@ -39,7 +40,7 @@ const withoutIndexedDb = {
   del: () => {},
 }
 
-/** Returns the printed `syncDocument`, with the globals of this user's tab. */
+/** Returns the example's `syncDocument`, with the globals of this user's tab. */
 const loadSyncDocument = (user: string) => {
   const module = { exports: {} as { syncDocument(...args: unknown[]): Promise<void> } }
   const globals = {

@@ -4,7 +4,7 @@ import type { AddressInfo } from 'node:net'
 import { test } from 'tap'
 import { connect } from '../../../src/sdk/client/index.js'
 import { ProcessCluster } from '../../support/node-processes.js'
-import { blockWith } from '../docs/markdown.js'
+import { readExample } from '../docs/markdown.js'
 import { launch, typeUntilShown, View } from './view.js'
 
 test('two pages with the chat of the recipes see each other, and no leave while all nodes restart', async (t) => {
@@ -17,7 +17,7 @@ test('two pages with the chat of the recipes see each other, and no leave while 
   t.teardown(() => cluster.stop())
   const browser = await launch(t)
   const open = (name: string, transport: string): Promise<View> => {
-    html = blockWith('docs/guides/recipes.md', 'id="members"')
+    html = readExample('recipes/chat.html')
       .replace('http://127.0.0.1:7400/carillon.js', `${cluster.urls[0]}/carillon.js`)
       .replace("['http://127.0.0.1:7400']", `${JSON.stringify(cluster.urls)}, transport: '${transport}'`)
       .replace('member: name,', 'member: name, onLeave: ({ id }) => left.push(id),')

@@ -18,7 +18,6 @@ import { until } from '../../support/until.js'
 import { blockWith } from '../docs/markdown.js'
 
 export const guide = (text: string): string => blockWith('docs/guides/ai-chat.md', text)
-export const frameworksGuide = (text: string): string => blockWith('docs/integrations/ai-chat-frameworks.md', text)
 
 export const textOf = ({ parts }: UIMessage): string =>
   parts.map((part) => (part.type === 'text' ? part.text : '')).join('')

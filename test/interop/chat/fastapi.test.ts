@@ -6,7 +6,8 @@ import { Cli } from '../../support/cli.js'
 import { startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { requirePackage } from '../debian.js'
-import { callRoute, connectTo, frameworksGuide, openTab, storeIn, summaryOf } from './chats.js'
+import { readExample } from '../docs/markdown.js'
+import { callRoute, connectTo, guide, openTab, storeIn, summaryOf } from './chats.js'
 import { startModel } from './model.js'
 
 const secret = 'the secret of the agent'
@@ -37,7 +38,7 @@ async def refund_order(user, order):
 
 const startAgent = async (t: Test, modelUrl: string) => {
   requirePackage('python3-fastapi')
-  const folder = t.testdir({ 'main.py': frameworksGuide('FastAPI()'), 'agent.py': agent(modelUrl) })
+  const folder = t.testdir({ 'main.py': readExample('ai-chat/model_server.py'), 'agent.py': agent(modelUrl) })
   // With the default of a few seconds, uvicorn may close an idle connection just as `fetch` reuses it.
   const args = ['--app-dir', folder, '--timeout-keep-alive', '600', '--port', '0', 'main:app']
   const server = new Cli(args, { AGENT_SECRET: secret }, undefined, requirePackage('uvicorn'))
@@ -50,7 +51,7 @@ test('a FastAPI server responds for the route', async (t) => {
   const model = await startModel(t)
   const { server, url } = await startAgent(t, model.url)
   const bus = connectTo(t, (await startNode(t)).url)
-  const option = frameworksGuide('respond: (').replace('http://127.0.0.1:8000', url)
+  const option = guide('respond: (').replace('http://127.0.0.1:8000', url)
   const { respond }: ChatRouteOptions = Function('process', `return {${option}}`)({ env: { AGENT_SECRET: secret } })
   const chats = new Map<string, SavedChat>()
   const errors: unknown[] = []

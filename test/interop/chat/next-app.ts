@@ -11,16 +11,16 @@ import { scratchFolder } from '../../support/scratch-folder.js'
 import { serve } from '../../support/serve.js'
 import { until } from '../../support/until.js'
 import { requireFile } from '../debian.js'
-import { blockWith } from '../docs/markdown.js'
+import { blockWith, readExample } from '../docs/markdown.js'
 import { guide } from './chats.js'
 
 export const serverlessGuide = (text: string): string => blockWith('docs/guides/serverless.md', text)
 
 const printedFiles = {
-  'db.ts': guide('function loadChat'),
-  'tools.ts': guide('user-approval'),
-  'clear.ts': guide('function clearChat'),
-  'app/chat.tsx': guide('useCarillonChat({'),
+  'db.ts': readExample('ai-chat/db.ts'),
+  'tools.ts': readExample('ai-chat/tools.ts'),
+  'clear.ts': readExample('ai-chat/clear.ts'),
+  'app/chat.tsx': readExample('ai-chat/chat-view.tsx'),
   'app/api/chat/route.ts': guide('waitUntil: after'),
   'app/realtime.tsx': serverlessGuide('<CarillonProvider'),
   'app/layout.tsx': serverlessGuide('function Layout'),

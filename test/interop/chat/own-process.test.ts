@@ -6,8 +6,9 @@ import { Cli } from '../../support/cli.js'
 import { serve } from '../../support/serve.js'
 import { startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
+import { readExample } from '../docs/markdown.js'
 import { projectWith } from '../docs/project.js'
-import { callRoute, connectTo, frameworksGuide, guide, openTab, storeIn } from './chats.js'
+import { callRoute, connectTo, guide, openTab, storeIn } from './chats.js'
 import { startModel } from './model.js'
 
 /** Prints each chat that is saved. */
@@ -31,7 +32,7 @@ test('a process of its own checks the session, and saves its answer before it ex
   const backend = await serve(t, ({ headers }, response) =>
     response.writeHead(headers.cookie === 'session=1' ? 200 : 401).end('{"id":"ann"}'),
   )
-  const folder = projectWith(t, { 'server.js': frameworksGuide('createServer'), 'chat.js': chatModule(model.url) })
+  const folder = projectWith(t, { 'server.js': readExample('ai-chat/server.js'), 'chat.js': chatModule(model.url) })
   const env = { PORT: '0', CARILLON_SERVER: node.url, BACKEND_URL: `http://${backend.host}` }
   const server = new Cli([join(folder, 'server.js')], env, undefined, process.execPath)
   t.teardown(() => server.kill())

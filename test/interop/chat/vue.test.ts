@@ -9,11 +9,11 @@ import { startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { launch, openPage } from '../browser/view.js'
 import { reactProjectWith } from '../docs/project.js'
-import { becomes, connectTo, frameworksGuide, serveApp, storeIn, summaryOf } from './chats.js'
+import { becomes, connectTo, guide, serveApp, storeIn, summaryOf } from './chats.js'
 import { startModel } from './model.js'
 import { modelAt } from './provider.js'
 
-const printed = frameworksGuide('carillon/ai-sdk/vue')
+const printed = guide('carillon/ai-sdk/vue')
 
 /** A `ref` wraps its value in a proxy, through which the private fields of a class cannot be read. */
 const withRefs = `import { ref } from 'vue'\n${printed.replace(', bus })', ', bus: ref(bus).value })')}`

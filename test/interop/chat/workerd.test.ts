@@ -9,9 +9,10 @@ import { apiKey, clientAt, jwtSecret } from '../../support/kinds-of-nodes.js'
 import { readText } from '../../support/paths.js'
 import { startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
+import { readExample } from '../docs/markdown.js'
 import { projectWith } from '../docs/project.js'
 import { Site } from '../tryton/site.js'
-import { frameworksGuide, openTab, storeIn, summaryOf } from './chats.js'
+import { openTab, storeIn, summaryOf } from './chats.js'
 import { startModel } from './model.js'
 
 /** The functions that the guide leaves to the application. Only the route logs the model's errors. */
@@ -42,7 +43,7 @@ const configuration = (compatibilityDate: string, port: number, nodeUrl: string)
 const startWorker = async (t: Test, compatibilityDate: string, nodeUrl: string, modelUrl: string) => {
   const port = await freePort()
   const folder = projectWith(t, {
-    'worker.js': frameworksGuide('keepOpen: true'),
+    'worker.js': readExample('ai-chat/worker.js'),
     'chat.js': application(modelUrl),
     'provider.ts': readText('test/interop/chat/provider.ts'),
     'config.capnp': configuration(compatibilityDate, port, nodeUrl),

@@ -13,7 +13,7 @@ import { startProcess } from '../../support/node-processes.js'
 import { unhurried } from '../../support/unhurried.js'
 import { until } from '../../support/until.js'
 import { requirePackage } from '../debian.js'
-import { argumentsOf, blockWith } from './markdown.js'
+import { argumentsOf, blockWith, readExample } from './markdown.js'
 
 const guide = 'docs/guides/serverless.md'
 
@@ -32,7 +32,7 @@ test('the commands that create the secrets keep existing ones', (t) => {
 })
 
 test('the webhook receiver in Python does not start with an empty secret', (t) => {
-  const code = blockWith('docs/guides/online-status.md', 'def is_authentic')
+  const code = readExample('online-status/webhooks.py')
   const start = (secret: string) =>
     spawnSync(requirePackage('python3'), ['-c', code], { env: { WEBHOOK_SECRET: secret }, encoding: 'utf8' })
   for (const secret of ['', 'whsec_', '\n']) t.match(start(secret), { status: 1, stderr: /WEBHOOK_SECRET is empty/ })

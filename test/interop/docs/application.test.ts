@@ -19,14 +19,13 @@ import { exampleFiles, exampleProject } from './project.js'
 
 const browser = await launch(tap)
 
-test('the tutorial shows each file of the application unchanged, or links to it', (t) => {
+// links.test.ts compares each excerpt with its file.
+test('the tutorial links to each file of the application, and shows only excerpts of those', (t) => {
   const tutorial = read('docs/getting-started/tutorial.md')
+  for (const file of exampleFiles) t.ok(tutorial.includes(`](../examples/${file})`), file)
+  const paths = exampleFiles.map((file) => `docs/examples/${file}`)
   const shown = codeBlocks(tutorial).filter(({ language }) => language !== 'sh')
-  const paths = shown.map(
-    ({ code, line }) => exampleFiles.find((file) => read(`docs/examples/${file}`) === code) ?? line,
-  )
-  const linked = exampleFiles.filter((file) => tutorial.includes(`](../examples/${file})`))
-  t.strictSame([...paths, ...linked].sort(), [...exampleFiles].sort())
+  for (const { excerptOf = '', line } of shown) t.ok(paths.includes(excerptOf), `line ${line}`)
   t.end()
 })
 

@@ -1,4 +1,4 @@
-// Runs the backends of docs/guides/co-editing.md as processes. A file in the project injects a fault.
+// Runs the backends of docs/examples/co-editing as processes. A file in the project injects a fault.
 import { rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Test } from 'tap'
@@ -8,13 +8,11 @@ import { fromRoot } from '../../support/paths.js'
 import { pythons, source } from '../python/python.js'
 import type { Service } from '../tryton/service.js'
 import type { Services } from './database-app.js'
-import { blockWith } from './markdown.js'
+import { readExample } from './markdown.js'
 import { reactProjectWith, toJavaScript } from './project.js'
 
-export const printed = (text: string): string => blockWith('docs/guides/co-editing.md', text)
-
 const javaScriptFiles = {
-  'updates.js': toJavaScript(printed('express.Router')),
+  'updates.js': toJavaScript(readExample('co-editing/updates.ts')),
   'members.js': `import { db } from './backend.js'
     export const findMemberships = async (user, ids) =>
       (await db.query('SELECT id, role FROM members WHERE user_id = $1 AND id = ANY($2)', [user, ids])).rows`,
@@ -41,8 +39,8 @@ const javaScriptFiles = {
 }
 
 const pythonFiles = {
-  'updates.py': printed('APIRouter'),
-  'crdt.py': `import faulty_pycrdt\n${printed('import pycrdt')}`,
+  'updates.py': readExample('co-editing/updates.py'),
+  'crdt.py': `import faulty_pycrdt\n${readExample('co-editing/crdt.py')}`,
   'faulty_pycrdt.py': `import os, signal, time
 import pycrdt
 def add_fault(owner, name):

@@ -1,4 +1,4 @@
-// Runs docs/guides/co-editing.md in Chromium, with Yjs, CodeMirror, PostgreSQL and both of its backends.
+// Runs docs/examples/co-editing in Chromium, with Yjs, CodeMirror, PostgreSQL and both of its backends.
 import { randomUUID } from 'node:crypto'
 import { request as send } from 'node:http'
 import { join } from 'node:path'
@@ -8,8 +8,9 @@ import { compare } from '../../support/compare.js'
 import { jwtSecret } from '../../support/kinds-of-nodes.js'
 import { until, waitLimitMs } from '../../support/until.js'
 import { launch } from '../browser/view.js'
-import { createBackend, createProject, languages, printed } from './co-editing-backend.js'
+import { createBackend, createProject, languages } from './co-editing-backend.js'
 import { readUser, shows, startServices, startWebServer } from './database-app.js'
+import { readExample } from './markdown.js'
 import { toJavaScript } from './project.js'
 
 const main = `
@@ -34,7 +35,7 @@ const main = `
   window.skippedMs = 0
   window.pollClock = () => now() / 1e6 + skippedMs`
 
-const services = await startServices(tap, printed('CREATE TABLE'))
+const services = await startServices(tap, readExample('co-editing/schema.sql'))
 const { cluster, bus, db, setRole } = services
 const findMemberships = async (user: string, ids: readonly string[]) =>
   (await db.query('SELECT id, role FROM members WHERE user_id = $1 AND id = ANY($2)', [user, ids])).rows
@@ -44,12 +45,12 @@ process.env['CARILLON_JWT_SECRET'] = jwtSecret
 
 const folder = createProject(tap, {
   'main.jsx': main,
-  'editor.tsx': printed('function Editor'),
-  'sync-document.ts': printed('function syncDocument').replaceAll('Date.now()', 'pollClock()'),
-  'share-carets.ts': printed('function shareCarets'),
+  'editor.tsx': readExample('co-editing/editor.tsx'),
+  'sync-document.ts': readExample('co-editing/sync-document.ts').replaceAll('Date.now()', 'pollClock()'),
+  'share-carets.ts': readExample('co-editing/share-carets.ts'),
   // The tokens expire several times during the longer tests.
   'route.js': toJavaScript(
-    printed('createTokenRoute')
+    readExample('co-editing/token-route.ts')
       .replace(/^import .*'@\/.*/gm, '')
       .replace('secret:', 'expiresIn: 5, secret:'),
   ),

@@ -1,4 +1,4 @@
-// Runs both versions of docs/guides/live-cursors.md in a browser, with the printed claims and publish rate: while a
+// Runs both versions of docs/examples/live-cursors in a browser, with the guide's claims and publish rate: while a
 // node is killed, and through an outage.
 import { join } from 'node:path'
 import { build } from 'esbuild'
@@ -12,11 +12,10 @@ import { askAnew } from '../../support/request.js'
 import { serve } from '../../support/serve.js'
 import { until } from '../../support/until.js'
 import { launch, openPage } from '../browser/view.js'
-import { blockWith } from './markdown.js'
+import { blockWith, readExample } from './markdown.js'
 import { reactProjectWith } from './project.js'
 
-const printed = (text: string): string => blockWith('docs/guides/live-cursors.md', text)
-const printedPlain = (text: string): string => blockWith('docs/integrations/live-cursors-without-react.md', text)
+const printed = (text: string): string => blockWith('docs/guides/ephemeral-messages.md', text)
 
 /** The user `ann` gets the version for React, and all others the plain one. */
 const main = `
@@ -35,9 +34,9 @@ const main = `
 test('each user sees the cursors of the others', async (t) => {
   const folder = reactProjectWith(t, {
     'carillon.toml': printed('publish-rate'),
-    'board.tsx': printed('function Board'),
-    'cursor-sender.ts': printedPlain('export function createCursorSender'),
-    'cursors.ts': printedPlain('function shareCursors'),
+    'board.tsx': readExample('live-cursors/board.tsx'),
+    'cursor-sender.ts': readExample('live-cursors/cursor-sender.ts'),
+    'cursors.ts': readExample('live-cursors/share-cursors.ts'),
     'main.jsx': main,
   })
   // The small burst makes the rate apply immediately.

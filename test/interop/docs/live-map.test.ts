@@ -1,4 +1,4 @@
-// Runs docs/guides/live-map.md with the printed claims: the map in a browser, and the vehicles in this process.
+// Runs docs/examples/live-map with the guide's claims: the map in a browser, and the vehicles in this process.
 import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { build } from 'esbuild'
@@ -9,7 +9,7 @@ import { ProcessCluster } from '../../support/node-processes.js'
 import { serve } from '../../support/serve.js'
 import { until } from '../../support/until.js'
 import { launch, openPage } from '../browser/view.js'
-import { blockWith } from './markdown.js'
+import { blockWith, readExample } from './markdown.js'
 import { reactProjectWith, toJavaScript } from './project.js'
 
 const printed = (text: string): string => blockWith('docs/guides/live-map.md', text)
@@ -27,8 +27,8 @@ const parkedCount = 1500
 
 test('the map shows the vehicles of its region', async (t) => {
   const folder = reactProjectWith(t, {
-    'vehicle.js': toJavaScript(printed('function reportPositions')),
-    'map.tsx': printed('function FleetMap'),
+    'vehicle.js': toJavaScript(readExample('live-map/vehicle.ts')),
+    'map.tsx': readExample('live-map/map.tsx'),
     'main.jsx': main,
   })
   const { reportPositions } = await import(pathToFileURL(join(folder, 'vehicle.js')).href)

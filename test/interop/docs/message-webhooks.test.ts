@@ -1,4 +1,4 @@
-// Runs the options and the route of docs/guides/message-webhooks.md as they are printed.
+// Runs the options and the route of docs/guides/message-webhooks.md.
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
@@ -10,7 +10,7 @@ import { jwtSecret } from '../../support/occupancy.js'
 import { serve } from '../../support/serve.js'
 import { until } from '../../support/until.js'
 import { makeSecret } from '../../support/webhooks.js'
-import { blockWith } from './markdown.js'
+import { blockWith, readExample } from './markdown.js'
 import { projectWith } from './project.js'
 
 const printed = (text: string): string => blockWith('docs/guides/message-webhooks.md', text)
@@ -35,7 +35,8 @@ test('the backend publishes valid messages on, once, under the name of their sen
   await until('the node is ready', () => node.joined(1))
 
   const file = join(folder, 'route.js')
-  writeFileSync(file, `${printed('function POST').replace('http://127.0.0.1:7400', node.url)}export { bus }`)
+  const code = readExample('message-webhooks/route.js').replace('http://127.0.0.1:7400', node.url)
+  writeFileSync(file, `${code}export { bus }`)
   Object.assign(process.env, secrets)
   const { POST, bus: backend } = await import(file)
   t.teardown(() => backend.close())

@@ -11,7 +11,7 @@ import { backendClaims, clientOf, connectUser, jwtSecret, untilUserIs } from '..
 import { fromRoot } from '../../support/paths.js'
 import { until, waitLimitMs } from '../../support/until.js'
 import { requirePackage } from '../debian.js'
-import { blockWith } from './markdown.js'
+import { blockWith, readExample } from './markdown.js'
 import { projectWith, toJavaScript } from './project.js'
 
 const block = (text: string): string => blockWith('docs/guides/online-status.md', text)
@@ -19,7 +19,7 @@ const block = (text: string): string => blockWith('docs/guides/online-status.md'
 const files = {
   'carillon.toml': block('track-users'),
   // A busy machine must not look like an outage. outage.test.ts runs both recipes with their own timeouts.
-  'recipes.js': toJavaScript(block('notify') + block('runFeeds')).replace(
+  'recipes.js': toJavaScript(readExample('online-status/notify.ts') + readExample('online-status/feeds.ts')).replace(
     /timeoutMs: \w+/g,
     `timeoutMs: ${waitLimitMs}`,
   ),

@@ -22,7 +22,7 @@ const printed = (guide: string, text: string): string => blockWith(`docs/guides/
 const importBus = "import { bus } from './bus.js'\n"
 
 /** The route for tokens, and a request for one. */
-const tokenServer = `${printed('recipes', 'express.Router').replace("'jwt-secret'", "new URL('jwt-secret', import.meta.url)")}
+const tokenServer = `${readExample('recipes/token-route.js').replace("'jwt-secret'", "new URL('jwt-secret', import.meta.url)")}
   const login = (_request, response, next) => next(void (response.locals.user = { id: 'ann' }))
   const server = express().use(login, tokens).listen(0, '127.0.0.1', async () => {
     const { status } = await fetch('http://127.0.0.1:' + server.address().port + '/api/token', { method: 'POST' })
@@ -41,8 +41,8 @@ test('while all nodes are down', async (t) => {
   const folder = projectWith(t, {
     'bus.js': `import { connect } from 'carillon/client'\nexport const bus = connect({ servers: ${servers}, token: '${apiKey}' })`,
     'email.js': "export const sendEmail = (to) => console.log('email to', to)",
-    'notify.js': `${importBus}${toJavaScript(printed('online-status', 'sendEmail'))}await notify(bus, '42', 'Hello')`,
-    'feeds.js': toJavaScript(printed('online-status', 'runFeeds')),
+    'notify.js': `${importBus}${toJavaScript(readExample('online-status/notify.ts'))}await notify(bus, '42', 'Hello')`,
+    'feeds.js': toJavaScript(readExample('online-status/feeds.ts')),
     'invalidate.js': `${importBus}${printed('recipes', "publish('cache'")}`,
     'erase.js': printed('deleting-data', 'bus.purge'),
     'ban.js': `${importBus}${printed('channels-and-permissions', "ban: 'forever'")}`,

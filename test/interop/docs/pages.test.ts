@@ -21,14 +21,14 @@ const components = ['Room', 'Metrics', 'Notifications', 'Wave', 'OfflineBanner']
 /** Bundles the components of the guide to React. They use the page's client. */
 const bundleHooks = async (t: Test): Promise<string> => {
   const files = components.map((name) => [`${name}.tsx`, blockWith('docs/guides/react.md', `function ${name}(`)])
-  files.push(['cursors.tsx', readExample('react/cursors.tsx')])
+  files.push(['board.tsx', readExample('live-cursors/board.tsx')])
   const contents = `${components.map((name) => `import { ${name} } from './${name}.tsx'`).join('\n')}
-    import { Cursors } from './cursors.tsx'
+    import { Board } from './board.tsx'
     import { CarillonProvider } from 'carillon/react'
     import { createRoot } from 'react-dom/client'
     createRoot(document.querySelector('main')).render(
       <CarillonProvider bus={bus} user="ann">
-        <Cursors board="1" userId="ann" /><Notifications userId="17" /><Metrics /><Room id="2" /><Wave id="2" /><OfflineBanner />
+        <Board id="1" userId="ann" /><Notifications userId="17" /><Metrics /><Room id="2" /><Wave id="2" /><OfflineBanner />
       </CarillonProvider>)`
   const stdin = { contents, loader: 'tsx', resolveDir: reactProjectWith(t, Object.fromEntries(files)) } as const
   return (await build({ stdin, bundle: true, write: false, jsx: 'automatic' })).outputFiles[0]?.text ?? ''
@@ -55,7 +55,7 @@ test('the recipes stay correct', async (t) => {
         ${parts.join('\n')}
       </script>
       <script type="module" src="/hooks.js"></script>`,
-    '/chat': recipe('id="members"')
+    '/chat': readExample('recipes/chat.html')
       .replace('http://127.0.0.1:7400/carillon.js', '/carillon.js')
       .replace("['http://127.0.0.1:7400']", servers),
   }
@@ -121,7 +121,7 @@ test('the recipes stay correct', async (t) => {
     // These nodes check no tokens, so the position has no sender, and counts as another user's.
     await until('the cursor is shown', async () => {
       for (const x of [50, 60]) await page.mouse.move(x, 200)
-      return await page.locator('mark').count().then(Boolean)
+      return await page.locator('span[style*=translate]').count().then(Boolean)
     })
   }
   const invalidates = async (): Promise<void> => {

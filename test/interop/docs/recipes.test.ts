@@ -13,7 +13,7 @@ import { startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { launch, openPage } from '../browser/view.js'
 import { Site } from '../tryton/site.js'
-import { blockWith } from './markdown.js'
+import { blockWith, readExample } from './markdown.js'
 import { projectWith, reactProjectWith } from './project.js'
 
 // The recipes for tokens and React as one application: Express, Vite, and three nodes behind one nginx with HTTP/1.1.
@@ -60,10 +60,10 @@ const startApplication = async (t: Test): Promise<{ readonly url: string; readon
   const folder = reactProjectWith(t, {
     'jwt-secret': secret,
     'backend.js': backend,
-    'tokens.js': recipe('express.Router')
+    'tokens.js': readExample('recipes/token-route.js')
       .replace('600', '3')
       .replace("'news'] }", "'room:*', 'presence:all'], publish: ['from#*', 'presence:all'] }"),
-    'bus.js': recipe("['/push']").replace(', token }', ', token, transport: location.hash.slice(1) }'),
+    'bus.js': readExample('recipes/bus.js').replace(', token }', ', token, transport: location.hash.slice(1) }'),
     'realtime.tsx': reactGuide('<CarillonProvider').replace('user={user}', '$& transport={location.hash.slice(1)}'),
     'hook.tsx': reactGuide('useLiveData'),
     'online.tsx': reactGuide('function Online'),
@@ -89,7 +89,9 @@ const startApplication = async (t: Test): Promise<{ readonly url: string; readon
 
 test('the proxy of Vite passes a WebSocket on', async (t) => {
   const { url } = await startNode(t)
-  const folder = projectWith(t, { 'vite.config.js': recipe('ws: true').replace('http://127.0.0.1:7400', url) })
+  const folder = projectWith(t, {
+    'vite.config.js': readExample('recipes/vite.config.js').replace('http://127.0.0.1:7400', url),
+  })
   const port = await freePort()
   const args = ['node_modules/vite/bin/vite.js', '--host', '127.0.0.1', '--port', `${port}`]
   const vite = spawn(process.execPath, args, { cwd: folder, stdio: 'ignore' })
@@ -102,7 +104,7 @@ test('the proxy of Vite passes a WebSocket on', async (t) => {
 
 test('a page without React drops its data after a sign-out, and never acts as the user of a second tab', async (t) => {
   const { url } = await startNode(t, { auth: 'jwt', jwtSecret: secret.trim(), corsOrigin: ['*'] })
-  const script = recipe("['/push']").replace("'carillon/client'", "'/carillon.js'").replace('/push', url)
+  const script = readExample('recipes/bus.js').replace("'carillon/client'", "'/carillon.js'").replace('/push', url)
   const { host } = await serve(t, async ({ url: path, headers }, response) => {
     const sub = headers.cookie?.slice('user='.length)
     if (path === '/carillon.js')

@@ -229,7 +229,7 @@ test('the pages in the documents update', async (t) => {
   t.teardown(() => server.close())
   const bus = connect({ servers: urls })
   t.teardown(() => bus.close())
-  for (const document of ['README.md', 'docs/getting-started/quickstart.md', 'docs/guides/javascript.md']) {
+  for (const document of ['README.md', 'docs/guides/javascript.md']) {
     const [block] = codeBlocks(read(document)).filter(({ language }) => language === 'html')
     const channel = /subscribe\('(\w+)'/.exec(block?.code ?? '')?.[1] ?? ''
     html = withPorts(block?.code ?? '', [node])

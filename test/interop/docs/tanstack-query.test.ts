@@ -1,4 +1,4 @@
-// Runs docs/guides/tanstack-query.md in Chromium, with TanStack Query and PostgreSQL. The tests hold back responses,
+// Runs docs/examples/tanstack-query in Chromium, with TanStack Query and PostgreSQL. The tests hold back responses,
 // tokens and publishes, so that each race happens for certain.
 import { randomUUID } from 'node:crypto'
 import { join } from 'node:path'
@@ -12,10 +12,8 @@ import { until, waitLimitMs } from '../../support/until.js'
 import { launch } from '../browser/view.js'
 import { pythons, run, source } from '../python/python.js'
 import { readUser, shows, startServices, startWebServer } from './database-app.js'
-import { blockWith } from './markdown.js'
+import { readExample } from './markdown.js'
 import { reactProjectWith, toJavaScript } from './project.js'
-
-const printed = (text: string): string => blockWith('docs/guides/tanstack-query.md', text)
 
 /**
  * `versions` records each version that the cache has had. `requests` numbers the loads of the board, and `received`
@@ -45,7 +43,7 @@ const main = `
     </CarillonProvider></QueryClientProvider></StrictMode>)
   show(user)`
 
-const { cluster, bus, databaseUrl, db, setRole } = await startServices(tap, printed('CREATE TABLE'))
+const { cluster, bus, databaseUrl, db, setRole } = await startServices(tap, readExample('tanstack-query/schema.sql'))
 
 /** The tests change these fields. A response or a token waits for its promise. */
 const faults = {
@@ -64,12 +62,12 @@ Object.assign(globalThis, { backend: { db, bus: faultyBus } })
 
 const folder = reactProjectWith(tap, {
   'main.jsx': main,
-  'live-board.tsx': printed('function LiveBoard'),
+  'live-board.tsx': readExample('tanstack-query/live-board.tsx'),
   // Only one test has the periodic refetch, so that it cannot hide another bug.
-  'use-board.ts': printed('function useBoard').replace('60_000', 'Number(query.refetchMs ?? 0)'),
-  'boards.js': toJavaScript(printed('function changeCard')),
+  'use-board.ts': readExample('tanstack-query/use-board.ts').replace('60_000', 'Number(query.refetchMs ?? 0)'),
+  'boards.js': toJavaScript(readExample('tanstack-query/boards.ts')),
   'backend.js': 'export const { db, bus } = globalThis.backend',
-  'boards.py': printed('def change_card'),
+  'boards.py': readExample('tanstack-query/boards.py'),
   'backend.py': `import os, carillon, psycopg_pool
 db = psycopg_pool.ConnectionPool(os.environ["DATABASE_URL"], open=True)
 bus = carillon.Client(os.environ["SERVERS"], token=os.environ["API_KEY"])`,

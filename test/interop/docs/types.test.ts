@@ -23,41 +23,41 @@ const completed = (code: string): string => {
 }
 
 const chatGuide = 'docs/guides/ai-chat.md'
-const chatPages = [chatGuide, 'docs/integrations/ai-chat-frameworks.md']
 
 /** The chat guide's blocks without imports are options of its route. */
 const completedOption = (code: string): string => {
   if (/^import /m.test(code)) return code
   return `import type { ChatRouteOptions } from 'carillon/ai-sdk'
-    declare function hasUsedUpQuota(user: string): Promise<boolean>
-    declare function tenantOf(user: string): Promise<string>
-    declare function clientOf(tenant: string): import('carillon/client').Bus
     export const options: Partial<ChatRouteOptions> = {\n${code}}`
 }
 
-// The blocks of the tutorial are files of a project, which is checked as a whole.
-const snippets = documents
-  .filter((document) => document !== 'docs/getting-started/tutorial.md')
-  .flatMap((document) =>
-    codeBlocks(read(document)).flatMap(({ language, code, line, excerptOf }) => {
-      if (excerptOf) return []
-      const script = language === 'html' ? /<script type="module">(.*?)<\/script>/s.exec(code)?.[1] : code
-      // This declaration would apply to all other snippets, so it has a test of its own.
-      if (code.includes('interface Register')) return []
-      const isScript = ['js', 'ts', 'tsx', 'html'].includes(language) && script !== undefined
-      return isScript
-        ? [
-            [
-              `${document.replace(/\W/g, '-')}-${line}.${language.startsWith('ts') ? 'tsx' : 'js'}`,
-              chatPages.includes(document) ? completedOption(code) : completed(script ?? ''),
-            ] as const,
-          ]
-        : []
-    }),
-  )
+const findScript = (html: string): string | undefined => /<script type="module">(.*?)<\/script>/s.exec(html)?.[1]
+
+const snippets = documents.flatMap((document) =>
+  codeBlocks(read(document)).flatMap(({ language, code, line, excerptOf }) => {
+    if (excerptOf) return []
+    const script = language === 'html' ? findScript(code) : code
+    // This declaration would apply to all other snippets, so it has a test of its own.
+    if (code.includes('interface Register')) return []
+    const isScript = ['js', 'ts', 'tsx', 'html'].includes(language) && script !== undefined
+    return isScript
+      ? [
+          [
+            `${document.replace(/\W/g, '-')}-${line}.${language.startsWith('ts') ? 'tsx' : 'js'}`,
+            document === chatGuide ? completedOption(code) : completed(script ?? ''),
+          ] as const,
+        ]
+      : []
+  }),
+)
 
 // The declarations of Next.js do not compile under these settings. soak/packaging/next.test.ts runs that program.
 const programs = examplePrograms.filter((path) => /\.(js|tsx?)$/.test(path) && !read(path).includes("from 'next'"))
+
+/** The scripts of the examples that are web pages. */
+const pageScripts = examplePrograms
+  .filter((path) => path.endsWith('.html'))
+  .map((path) => [`${path.replace(/\W/g, '-')}.js`, completed(findScript(read(path)) ?? '')] as const)
 
 const typeErrors = `${connecting}
 interface Order { id: number }
@@ -105,26 +105,15 @@ declare module 'next/server' {
   export function after<T>(task: Promise<T> | (() => T | Promise<T>)): void
 }`
 
-/** The modules that the chat guide's blocks import. */
+/** The modules that the chat guide's blocks and programs import. */
 const chatModules = {
-  'db.ts': blockWith(chatGuide, 'function loadChat'),
-  'tools.ts': blockWith(chatGuide, 'user-approval'),
+  'db.ts': readExample('ai-chat/db.ts'),
+  'tools.ts': readExample('ai-chat/tools.ts'),
   'chat.d.ts': `import type { ChatRouteOptions } from 'carillon/ai-sdk'
     export const user: ChatRouteOptions['user']
     export const load: ChatRouteOptions['load']
     export const save: ChatRouteOptions['save']
     export const respond: ChatRouteOptions['respond']`,
-}
-
-/** The modules that the blocks of other guides import. */
-const guideModules = {
-  'sync-document.ts': blockWith('docs/guides/co-editing.md', 'function syncDocument'),
-  'share-carets.ts': blockWith('docs/guides/co-editing.md', 'function shareCarets'),
-  'use-board.ts': blockWith('docs/guides/tanstack-query.md', 'function useBoard'),
-  'cursor-sender.ts': blockWith(
-    'docs/integrations/live-cursors-without-react.md',
-    'export function createCursorSender',
-  ),
 }
 
 tap.before(async () => {
@@ -141,12 +130,12 @@ test('the application of the tutorial compiles', (t) => {
 
 const hookTypeErrors = `
 import { useBus, useLiveData, useSubscription, useThrottledPublish } from 'carillon/react'
-const x: number | undefined = useSubscription('board:1:cursors').messages[0]?.message.x
+const x: number | undefined = useSubscription('doc:1:cursors').messages[0]?.message.x
 useSubscription(['chat:1', 'user:1'], (event) => event.channel === 'chat:1' && event.message.text)
 useSubscription(x ? 'chat:1' : null).messages[0]?.message.text
 useSubscription({ channels: 'chat:1', patterns: ['user:4*'] }, (event) => event.channel === 'user:4' && event.message.notification)
 // @ts-expect-error
-useSubscription('board:1:cursor')
+useSubscription('doc:1:cursor')
 // @ts-expect-error
 useSubscription('chat:1').messages[0]?.message.x
 // @ts-expect-error
@@ -158,7 +147,7 @@ useSubscription('chat:1', () => {}, { limit: 1 })
 // @ts-expect-error
 useLiveData('users:1', '/api')
 // @ts-expect-error
-useThrottledPublish('board:1:cursors')({ x: 1 })
+useThrottledPublish('doc:1:cursors')({ x: 1 })
 // @ts-expect-error
 useBus().publish('chat:1', { text: 1 })
 `
@@ -168,7 +157,7 @@ test("the React guide's declaration of channels types its components, and refuse
   const compilerOptions = { strict: true, noEmit: true, skipLibCheck: true, module: 'preserve', jsx: 'react-jsx' }
   const cwd = reactProjectWith(t, {
     ...Object.fromEntries(blocks.map(({ line, code }) => [`line-${line}.tsx`, code])),
-    'cursors.tsx': readExample('react/cursors.tsx'),
+    'cursors.tsx': readExample('live-cursors/board.tsx'),
     'errors.ts': hookTypeErrors,
     'tsconfig.json': JSON.stringify({ compilerOptions: { ...compilerOptions, target: 'es2022', types: [] } }),
   })
@@ -200,11 +189,11 @@ test('the recipes for a board, cursors and an editor compile together with decla
   const compilerOptions = { strict: true, noEmit: true, skipLibCheck: true, module: 'preserve', jsx: 'react-jsx' }
   const cwd = reactProjectWith(t, {
     'channels.ts': recipeChannels,
-    'use-board.ts': guideModules['use-board.ts'],
-    'sync-document.ts': guideModules['sync-document.ts'],
-    'share-carets.ts': guideModules['share-carets.ts'],
-    'editor.tsx': blockWith('docs/guides/co-editing.md', 'function Editor'),
-    'cursors.tsx': blockWith('docs/guides/live-cursors.md', 'function Board'),
+    'use-board.ts': readExample('tanstack-query/use-board.ts'),
+    'sync-document.ts': readExample('co-editing/sync-document.ts'),
+    'share-carets.ts': readExample('co-editing/share-carets.ts'),
+    'editor.tsx': readExample('co-editing/editor.tsx'),
+    'cursors.tsx': readExample('live-cursors/board.tsx'),
     'tsconfig.json': JSON.stringify({ compilerOptions: { ...compilerOptions, target: 'es2022', types: [] } }),
   })
   const { status, stdout } = spawnSync(process.execPath, ['node_modules/typescript/bin/tsc'], { cwd, encoding: 'utf8' })
@@ -219,7 +208,7 @@ const withBus = (code: string): string =>
 test('every snippet, program and example in the types compiles under strict, and code with type errors does not', (t) => {
   const examples = readExamples().map(([name, code]) => [name, withBus(code)] as const)
   const files = {
-    ...Object.fromEntries([...snippets, ...examples]),
+    ...Object.fromEntries([...snippets, ...pageScripts, ...examples]),
     'type-errors.ts': typeErrors,
     'session.d.ts': session,
   }
@@ -227,10 +216,12 @@ test('every snippet, program and example in the types compiles under strict, and
     ...files,
     ...chatModules,
     'realtime.tsx': blockWith('docs/guides/serverless.md', '<CarillonProvider'),
-    ...guideModules,
-    'bus.ts': blockWith('docs/guides/recipes.md', "['/push']"),
+    'bus.ts': readExample('recipes/bus.js'),
   })
   for (const path of programs) cpSync(join(root, path), join(folder, path))
+  // These programs import a module of the application from their own folder.
+  cpSync(join(folder, 'chat.d.ts'), join(folder, 'docs/examples/ai-chat/chat.d.ts'))
+  cpSync(join(folder, 'bus.ts'), join(folder, 'docs/examples/llm-streaming/bus.ts'))
   const settings = {
     strict: true,
     checkJs: true,

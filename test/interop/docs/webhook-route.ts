@@ -1,4 +1,4 @@
-// The webhook endpoint of the guides, as it is printed: the secret, the options, the tables and the route handler.
+// The webhook endpoint of the guide to online status: the secret, the options, the tables and the route handler.
 import { execFileSync } from 'node:child_process'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -7,7 +7,7 @@ import type pg from 'pg'
 import type { Test } from 'tap'
 import { serve } from '../../support/serve.js'
 import { Site } from '../tryton/site.js'
-import { blockWith } from './markdown.js'
+import { blockWith, readExample } from './markdown.js'
 import { projectWith } from './project.js'
 
 const printed = (text: string): string => blockWith('docs/guides/online-status.md', text)
@@ -15,7 +15,7 @@ const printed = (text: string): string => blockWith('docs/guides/online-status.m
 /** Serves the route. `config` is the config file of a node that posts to it. */
 export const startWebhookRoute = async (t: Test) => {
   const site = await Site.withPostgres(t)
-  const folder = projectWith(t, { 'route.js': `${printed('new pg.Pool')}export { db }` })
+  const folder = projectWith(t, { 'route.js': `${readExample('online-status/table-route.js')}export { db }` })
   execFileSync('bash', ['-ec', printed('openssl')], { cwd: folder })
   const secretFile = join(folder, 'webhook-secret')
   const secret = readFileSync(secretFile, 'utf8').trim()
@@ -24,7 +24,7 @@ export const startWebhookRoute = async (t: Test) => {
     join(folder, 'route.js')
   )
   t.teardown(() => db.end())
-  await db.query(printed('CREATE TABLE'))
+  await db.query(readExample('online-status/schema.sql'))
   // Under logical replication, PostgreSQL refuses to update a table without a primary key.
   await db.query('CREATE PUBLICATION everything FOR ALL TABLES')
   const { server, host } = await serve(t, async (request, response) => {

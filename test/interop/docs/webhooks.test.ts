@@ -1,4 +1,4 @@
-// Runs the short webhook receivers of docs/guides/online-status.md, and the exact one in Python, as they are printed.
+// Runs the short webhook receivers of docs/guides/online-status.md, and the exact one in Python.
 // serverless.test.ts runs the exact one in JavaScript.
 import { execFileSync } from 'node:child_process'
 import { readFileSync, writeFileSync } from 'node:fs'
@@ -16,7 +16,7 @@ import { until } from '../../support/until.js'
 import { makeSecret } from '../../support/webhooks.js'
 import { requirePackage } from '../debian.js'
 import { Site } from '../tryton/site.js'
-import { blockWith } from './markdown.js'
+import { blockWith, readExample } from './markdown.js'
 import { projectWith, toJavaScript } from './project.js'
 
 const printed = (text: string): string => blockWith('docs/guides/online-status.md', text)
@@ -25,9 +25,9 @@ const printed = (text: string): string => blockWith('docs/guides/online-status.m
 const createProject = (t: Test) => {
   const folder = projectWith(t, {
     'route.js': toJavaScript(printed('console.log(user)')),
-    'webhooks.py': printed('def is_authentic'),
-    'short.py': printed('request.get_json()'),
-    'exact.py': printed('psycopg2'),
+    'webhooks.py': readExample('online-status/webhooks.py'),
+    'short.py': readExample('online-status/flask_route.py'),
+    'exact.py': readExample('online-status/flask_table_route.py'),
   })
   execFileSync('bash', ['-ec', printed('openssl')], { cwd: folder })
   const secret = readFileSync(join(folder, 'webhook-secret'), 'utf8').trim()
@@ -116,7 +116,7 @@ test('the exact receiver in Python gets past a higher version, and is corrected 
   const db = new pg.Client(databaseUrl)
   await db.connect()
   t.teardown(() => db.end())
-  await db.query(printed('CREATE TABLE'))
+  await db.query(readExample('online-status/schema.sql'))
   const readUsers = async () => (await db.query("SELECT name FROM present WHERE kind = 'user' ORDER BY 1")).rows
   const shows = (names: string) =>
     until(`online: ${names}`, async () => (await readUsers()).map(({ name }) => name).join() === names)

@@ -41,7 +41,7 @@ const allowed = [
   /^docs\/(README\.md|openapi\.yaml)$/,
   /^docs\/(getting-started|guides|migrating|operations|integrations|reference)\/[\w-]+\.md$/,
   /^docs\/examples\/(package\.json|tsconfig\.json|carillon\.toml|start\.js|messages\.ts)$/,
-  /^docs\/examples\/[\w-]+\/[\w.-]+\.([jt]sx?|html|css|py|go|java|php|rb|swift|kt|dart)$/,
+  /^docs\/examples\/[\w-]+\/[\w.-]+\.([jt]sx?|html|css|sql|py|go|java|php|rb|swift|kt|dart)$/,
   /^docs\/images\/[\w-]+\.png$/,
   /^(Dockerfile|compose\.yaml)$/,
   /^(LICENSE|package\.json)$/,

@@ -1,7 +1,7 @@
 import { test } from 'tap'
 import { startNode } from '../../support/test-nodes.js'
 import { waitLimitMs } from '../../support/until.js'
-import { blockWith } from '../docs/markdown.js'
+import { readExample } from '../docs/markdown.js'
 import { toJavaScript } from '../docs/project.js'
 import { createProject, duringOutage, guide, startScript } from './project.js'
 
@@ -18,7 +18,7 @@ test('the AI SDK and TanStack AI work with the code of the guide', async (t) => 
     'read.js': guide('console.log(text)'),
     'write-outage.js': duringOutage(guide('textStream.pipeTo')),
     'read-outage.js': duringOutage(guide('console.log(text)')),
-    'adapter.js': toJavaScript(blockWith('docs/integrations/tanstack-ai.md', 'createAdapter')),
+    'adapter.js': toJavaScript(readExample('llm-streaming/tanstack-adapter.ts')),
   })
   const script = startScript(t, folder, 'sdk-cases.js')
   const timer = setTimeout(() => void script.kill(), waitLimitMs)

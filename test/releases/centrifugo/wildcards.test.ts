@@ -1,4 +1,4 @@
-// Checks what the comparison tables say about Centrifugo's wildcard subscriptions: with NATS, without history.
+// Checks what the comparison says about Centrifugo's wildcard subscriptions: with NATS, without history.
 import { test } from 'tap'
 import { startNats } from '../../interop/jetstream/nats.js'
 import { readText } from '../../support/paths.js'
@@ -29,5 +29,5 @@ test('with NATS, Centrifugo has wildcard subscriptions but no history', async (t
   t.equal(stage.transcript.at(-1), 'ann news.a reply code=108', 'history is not available')
 
   const cells = '| Wildcard subscriptions | yes | with NATS, without history |'
-  for (const page of ['README.md', 'docs/getting-started/comparison.md']) t.ok(readText(page).includes(cells), page)
+  t.ok(readText('docs/getting-started/comparison.md').includes(cells))
 })

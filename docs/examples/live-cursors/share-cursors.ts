@@ -1,53 +1,4 @@
-# Live cursors without React
-
-This is the example of [Live cursors](../guides/live-cursors.md) for plain JavaScript, or for another framework. That guide has the token's claims, the publish rate, and the reason for each setting.
-
-The sender publishes the newest position ten times a second. Save it as `cursor-sender.ts`:
-
-<!-- tested by: test/interop/docs/live-cursors.test.ts -->
-```ts
-import type { Bus, CarillonError } from 'carillon/client'
-
-export type Position = { x: number; y: number }
-
-const intervalMs = 100
-
-/** Returns a function that you can call for every movement of the pointer. */
-export function createCursorSender(bus: Bus, channel: string) {
-  let unsent: Position | undefined
-  let isSending = false
-  let isForbidden = false
-
-  // A user who may not publish stops for good. Any other failure loses only one position.
-  function onError(error: CarillonError) {
-    if (error.code !== 'forbidden') return
-    isForbidden = true
-    console.error(error)
-  }
-
-  async function sendAll() {
-    isSending = true
-    while (unsent && !isForbidden) {
-      const position = unsent
-      unsent = undefined
-      const interval = new Promise((resolve) => setTimeout(resolve, intervalMs))
-      await bus.publish(channel, position, { ephemeral: true, ttlMs: 1000, timeoutMs: 1000, onError })
-      await interval
-    }
-    isSending = false
-  }
-
-  return (position: Position) => {
-    unsent = position
-    if (!isSending) void sendAll()
-  }
-}
-```
-
-The receiver keeps one element for each user, and removes it after five seconds without a movement:
-
-<!-- tested by: test/interop/docs/live-cursors.test.ts -->
-```ts
+// Live cursors without React. It keeps one element for each user, and removes it after five seconds without a movement.
 import type { Bus } from 'carillon/client'
 import { createCursorSender, type Position } from './cursor-sender.js'
 
@@ -92,4 +43,3 @@ function createCursor(user: string) {
   element.style.transition = 'translate 100ms linear'
   return element
 }
-```

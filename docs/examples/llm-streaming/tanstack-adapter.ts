@@ -1,11 +1,5 @@
-# TanStack AI
-
-TanStack AI can resume a response after a reload if you give it a *durability adapter*, which stores the response's chunks. The adapter on this page stores them in a [resumable stream](../guides/llm-streaming.md). The browser can then resume at any of your servers, and not only at the one that runs the model.
-
-Save this as `adapter.ts`:
-
-<!-- tested by: test/interop/streams/sdks.test.ts -->
-```ts
+// A durability adapter for TanStack AI, which stores a response's chunks in a resumable stream. If the start of a run
+// has expired, or if all nodes are down, the browser receives a `RUN_ERROR` event.
 import type { StreamChunk, StreamDurability } from '@tanstack/ai'
 import type { Bus } from 'carillon/client'
 import { readStream, writeStream } from 'carillon/streams'
@@ -69,10 +63,3 @@ async function readStoredEntries(bus: Bus, channel: string) {
   }
   return entries
 }
-```
-
-In your route, create an adapter for each request, and pass it as `toServerSentEventsResponse(stream, { durability: { adapter } })`.
-
-Build `channel` from the signed-in user and the run's ID, as in `response:USER:RUN`. With the run's ID alone, anyone who learns that ID could read the response.
-
-The [retention](../guides/llm-streaming.md#retention) of those channels must cover your longest response. If the start of a run has expired, or if all nodes are down, the browser receives a `RUN_ERROR` event.
