@@ -21,7 +21,7 @@ x-node: &node
   read_only: true
   cap_drop: [ALL]
   security_opt: [no-new-privileges:true]
-  # A node fits its limits to this memory: 10,800 connections and a million messages. See docs/operations/sizing.md.
+  # A node fits its limits to this memory. docs/operations/sizing.md says how many connections and messages fit.
   mem_limit: 1g
   ulimits:
     nofile: 65536

@@ -1,4 +1,8 @@
 # Traefik as a load balancer for all of Carillon's routes.
+#
+# To change the routes, write a new file and rename it to carillon.yml. If you rewrite the file in place, Traefik may read
+# it while it is empty, and return 404 for two seconds. A starting Traefik also returns 404, which permanently closes a
+# plain EventSource. The client library reconnects.
 
 http:
   routers:
@@ -12,7 +16,8 @@ http:
       rule: Method(`GET`) && PathRegexp(`/bus/events$`)
       middlewares: [no-error, shed, repeat]
       service: carillon
-    # The client library opens SSE connections with POST. SSE responses are never compressed.
+    # The client library opens SSE connections with POST. Do not compress SSE: the nodes mark it as no-transform, but
+    # Traefik ignores that.
     streams:
       priority: 4
       rule: PathRegexp(`/bus/events$`)
@@ -61,7 +66,8 @@ http:
     repeat-publish:
       retry:
         <<: *repeat
-        # Matches --max-batch-bytes.
+        # Matches --max-batch-bytes. Traefik allocates that much for each POST that it may retry, so lower both limits if
+        # your messages are small.
         maxRequestBodyBytes: 8388608
     # If no node responds, return an empty SSE response. An EventSource reconnects after that, but never after an error
     # status.
@@ -83,6 +89,8 @@ http:
           - url: http://127.0.0.1:7400
           - url: http://127.0.0.1:7401
           - url: http://127.0.0.1:7402
+        # Keep the default timeout, so that a busy node does not look dead. After a reload, Traefik uses a hung node again
+        # until this check has failed.
         healthCheck: { path: "/readyz?balance", interval: 1s }
         serversTransport: nodes
         # Without this setting, a 503 can reach the client as 200. SSE events are still flushed immediately.

@@ -1,4 +1,4 @@
-// Runs each comparison of `npm run compare` that needs no other server, briefly. The guides quote their results.
+// Runs each comparison of `npm run compare` that needs no other server, briefly. The manual quotes their results.
 import { execFile } from 'node:child_process'
 import { promisify } from 'node:util'
 import { test } from 'tap'

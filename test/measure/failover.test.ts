@@ -1,5 +1,5 @@
 // Failover at real size: one of three nodes is killed while messages flow, and all its users must come back without a
-// loss. docs/operations/sizing.md quotes such runs. The larger one needs 5 GiB of memory.
+// loss. docs/reference/performance.md has such figures. The larger one needs 5 GiB of memory.
 import { fork } from 'node:child_process'
 import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'

@@ -1,5 +1,5 @@
 // Measures what a node saves when nginx routes 200 tenants over four nodes. A fifth node, with streams of its own,
-// serves the same load alone at the same time. docs/integrations/jetstream.md quotes the results.
+// serves the same load alone at the same time.
 import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
 import { test } from 'tap'

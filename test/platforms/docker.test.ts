@@ -43,8 +43,8 @@ const adaptCompose = async (file: string, options: object): Promise<void> => {
 }
 
 test('the image builds, and knows its commit', async (t) => {
-  await terminal.run(guide('docker build'))
   await terminal.run(guide('test -e api-keys'))
+  await terminal.run(guide('docker build'))
   t.match(await terminal.run('docker run --rm carillon --version'), `+${terminal.env['SOURCE_COMMIT']?.slice(0, 7)}`)
 })
 

@@ -59,9 +59,9 @@ test('the package installs, and the first node of a new cluster starts without a
   // This stands for the guide's `npm ci`.
   symlinkSync(fromRoot('node_modules'), join(terminal.folder, 'node_modules'))
   await terminal.run('npm pack')
-  await terminal.run(guide('openssl rand -base64 32 > secret'))
+  await terminal.run(guide('test -e api-keys'))
   for (const host of hosts) await terminal.switchHost(host, 'on')
-  await copyEverywhere('carillon-*.tgz secret jwt-secret api-keys')
+  await copyEverywhere('carillon-*.tgz peer-secret jwt-secret api-keys')
 
   await runEverywhere(guide('npm install --global'))
   await runEverywhere(guide('useradd'))
@@ -134,7 +134,7 @@ test('a typo in all config files stops no node, and a wrong secret only one', as
     await runEverywhere('openssl rand -base64 32 > /etc/carillon/secret')
     t.match((await terminal.attempt(restartAll)).output, 'is not ready')
     t.strictSame((await readPids()).slice(1), before.slice(1))
-    await runEverywhere('cat secret > /etc/carillon/secret')
+    await runEverywhere('cat peer-secret > /etc/carillon/secret')
     await terminal.runOn(first, 'systemctl restart carillon')
     await waitForAll()
   })

@@ -9,7 +9,7 @@ import { startNode } from '../support/test-nodes.js'
 import { until } from '../support/until.js'
 import { isLong } from './form.js'
 
-// docs/integrations/jetstream.md quotes the pauses that the long form of this test prints.
+// docs/reference/performance.md quotes the pauses that the long form of this test prints.
 test('while NATS elects a leader, some node stays ready, and subscribers lose nothing', async (t) => {
   const { servers, manager } = await startNatsCluster(t)
   const options = { jetstream: urlsOf(servers), jetstreamReplicas: 3 }

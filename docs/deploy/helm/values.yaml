@@ -18,11 +18,14 @@ fullnameOverride: ""
 commonLabels: {}
 
 # replicaCount is the number of cluster members. The quorum is a majority of them, so 2 is rejected
-# unless you use JetStream. Above 3, raise it by one at a time.
+# unless you use JetStream. Above 3, raise it by one at a time, because the running pods admit only so many members.
+# Lower it by at most two at a time, and keep it at 3 or more. A release with one pod is a cluster of one: raise its count
+# to 3, and then delete that pod, which loses its messages.
 replicaCount: 3
 
 # oneMemberPerHost makes members refuse to share a host, so that the loss of one host cannot stop the cluster. Set it in
-# production. It needs as many hosts as members. Without it, members only prefer different hosts.
+# production. It needs as many hosts as members. Without it, members only prefer different hosts. A drain can then move
+# one member next to another, where it stays.
 oneMemberPerHost: false
 
 # existingSecret names a Secret with the keys peer-secret, jwt-secret and api-keys. It is mounted at /etc/carillon.
@@ -32,7 +35,8 @@ existingSecret: carillon
 tls:
   # enabled encrypts client and peer traffic. Turn it off only if your network or service mesh does that.
   enabled: true
-  # existingSecret names a Secret with the keys tls.crt, tls.key and ca.crt.
+  # existingSecret names a Secret with the keys tls.crt, tls.key and ca.crt. A certificate from cert-manager needs a
+  # private CA, and the usages "server auth" and "client auth".
   existingSecret: carillon-tls
 
 # config holds options of docs/reference/configuration.md, without the leading dashes. null removes a default.
@@ -68,6 +72,8 @@ ipv6: false
 
 persistence:
   # enabled gives each member a volume for its state file, which keeps bans and last values while all nodes are down.
+  # Kubernetes does not let you change these values after the installation. `helm uninstall` keeps the volumes, so bans and
+  # last values return with the next installation.
   enabled: true
   size: 2Gi
   # storageClass defaults to that of the cluster.
@@ -101,8 +107,9 @@ ingress:
   enabled: false
   className: ""
   # controller defaults to className. If it is empty or contains "nginx", the Ingress gets the annotations of ingress-nginx
-  # and of F5's NGINX Ingress Controller.
-  # If it contains "traefik", the chart adds a ServersTransport, which needs Traefik 3.4 or later with its CRDs.
+  # and of F5's NGINX Ingress Controller. The latter does not verify the nodes' certificates, and reaches only ready nodes.
+  # If it contains "traefik", the chart adds a ServersTransport, which needs Traefik 3.4 or later with its CRDs and
+  # its provider kubernetesCRD. With it, Traefik verifies the nodes against your CA.
   controller: ""
   host: ""
   # tlsSecret names the Secret with the public certificate of the host.
@@ -112,6 +119,7 @@ ingress:
   # annotations add to or replace the chart's own.
   annotations: {}
 
+# httpRoute also sends /cluster to members that are not ready, so that `carillon doctor` works without a quorum.
 httpRoute:
   enabled: false
   # parentRefs lists the Gateways. Example: [{ name: public }]
@@ -128,7 +136,8 @@ networkPolicy:
 
 podDisruptionBudget:
   # enabled lets Kubernetes evict only one member at a time, and none while another one is down. A single member
-  # (replicaCount 1) is evicted, and loses its messages.
+  # (replicaCount 1) is evicted, and loses its messages. If the messages may be lost, `kubectl drain --disable-eviction`
+  # ignores the budget.
   enabled: true
 
 serviceMonitor:
@@ -140,8 +149,8 @@ serviceMonitor:
 prometheusRule:
   # enabled installs the alerts for the metrics that the ServiceMonitor collects.
   enabled: false
-  # runbookUrl is the address of your copy of the runbooks, to which each alert links.
-  runbookUrl: docs/operations/runbooks.md
+  # runbookUrl is the address of your copy of the page with the runbooks, to which each alert links.
+  runbookUrl: docs/operations/troubleshooting.md
   labels: {}
 
 grafanaDashboard:
@@ -211,6 +220,7 @@ dnsConfig: {}
 affinity: {}
 # Pods prefer different zones. A constraint without a labelSelector counts the members, or the observers, of this release.
 # Hosts are not listed here, because the scheduler ignores all constraints on a host that lacks one of their labels.
+# To require different zones, change ScheduleAnyway to DoNotSchedule.
 topologySpreadConstraints:
   - maxSkew: 1
     topologyKey: topology.kubernetes.io/zone

@@ -14,6 +14,11 @@ then publishes the messages in order, through any node. A transaction never
 waits for the bus or fails because of it: messages that cannot be published
 within two minutes, or soon after the process begins to exit or receives
 SIGTERM, are dropped, and an error is logged.
+
+The order is preserved within a process, but not across processes. The class
+honors HTTP_PROXY, HTTPS_PROXY and NO_PROXY. Under uWSGI, it needs
+--enable-threads. With Debian's trytond, install python3-urllib3, and add
+src/sdk/python to PYTHONPATH.
 """
 
 from __future__ import annotations

@@ -68,9 +68,11 @@ test('the guide for three machines works, up to TLS', (t) => {
   program('npm', 'echo /run')
   copyFileSync(fromRoot('test/interop/docs/systemctl.sh'), join(folder, 'systemctl'))
   const guide = read('docs/operations/deployment.md')
-  const blocks = codeBlocks(
-    guide.slice(guide.indexOf('### 2. Create the secrets'), guide.indexOf('### Restart one node')),
-  )
+  const listBlocks = (from: string, to: string) => codeBlocks(guide.slice(guide.indexOf(from), guide.indexOf(to)))
+  const blocks = [
+    ...listBlocks('## Create the secrets', '## One node with Docker'),
+    ...listBlocks('### 2. Configure the nodes', '## Restart the nodes'),
+  ]
   writeFileSync(join(folder, 'guide.sh'), machine + blocks.map(commandOf).join(''))
   // Not the variables of the test: they would also load its modules.
   const env = { PATH: `/run/bin:${folder}:${process.env['PATH']}`, HOME: folder, ...limitsEnv() }

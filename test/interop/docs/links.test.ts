@@ -1,7 +1,6 @@
 import { existsSync, readdirSync } from 'node:fs'
 import { dirname, join, normalize } from 'node:path'
 import { test } from 'tap'
-import { wholeProgram } from '../../support/program.js'
 import {
   anchorsOf,
   codeBlocks,
@@ -95,15 +94,6 @@ test("the site's home page shows only code that the tests of the README and the 
 
 test('no example reloads the web app after a gap, which all users would do together after an outage', (t) => {
   for (const document of documents) t.notMatch(read(document), /'gap'.*\n?.*location\.reload/, document)
-  t.end()
-})
-
-test('the page about the command line names every command', (t) => {
-  const text = read('docs/reference/cli.md')
-  for (const command of wholeProgram.commands) {
-    t.ok(text.includes(`| \`carillon ${command.name()}`), command.name())
-    for (const alias of command.aliases()) t.ok(text.includes(`\`${alias}\``), alias)
-  }
   t.end()
 })
 

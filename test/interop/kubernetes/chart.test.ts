@@ -9,7 +9,7 @@ import { readText } from '../../support/paths.js'
 import { expectGenerated } from '../../support/recorded.js'
 import { requirePackage } from '../debian.js'
 import { manifest, optionsOf } from '../packaging/repository.js'
-import { chart, expandVariables, findValues, guideValues, type Manifest, render, runHelm } from './chart.js'
+import { chart, expandVariables, guideValues, type Manifest, readValues, render, runHelm } from './chart.js'
 
 const readOptions = (values: object, ip = '10.0.0.1') =>
   optionsOf(['start'], expandVariables(render(values)['StatefulSet/carillon'], 'carillon-0', ip))
@@ -344,7 +344,7 @@ test("the class nginx also gets the annotations of F5's controller", (t) => {
 })
 
 test('only the controllers of nginx get the annotations of nginx', (t) => {
-  const alb = findValues('className: alb')
+  const alb = readValues('alb')
   const annotationsOf = (ingress: object) =>
     render({ ...alb, ingress: { ...alb.ingress, ...ingress } })['Ingress/carillon'].metadata.annotations
   t.strictSame(annotationsOf({}), alb.ingress.annotations)

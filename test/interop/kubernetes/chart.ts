@@ -14,15 +14,15 @@ const guide = 'docs/operations/kubernetes.md'
 /** A Kubernetes object, or a part of one. */
 export type Manifest = ReturnType<typeof JSON.parse>
 
-/** The values that the guide shows, without those for other platforms. */
+/** The values that the guide shows. */
 export const guideValues: Manifest = {}
 for (const { language, code } of codeBlocks(read(guide)))
-  if (language === 'yaml' && !/className: alb|istio/.test(code))
+  if (language === 'yaml')
     for (const [key, value] of Object.entries(parse(code)))
       guideValues[key] = typeof value === 'object' ? { ...guideValues[key], ...value } : value
 
-/** Returns the values of the guide's block that contains this text. */
-export const findValues = (text: string): Manifest => parse(blockWith(guide, text))
+/** Returns the values that docs/deploy has for another platform. */
+export const readValues = (platform: 'alb' | 'istio'): Manifest => parse(read(`docs/deploy/values-${platform}.yaml`))
 
 /** Runs Helm with these values, and returns its output. Throws if it fails. */
 export const runHelm = (args: readonly string[], values: object = {}): string =>

@@ -1,4 +1,4 @@
-// Runs real nodes with the values that the guide gives for other platforms. No mesh or IPv6 network takes part.
+// Runs real nodes with the values that the guide and docs/deploy give for other platforms. No mesh or IPv6 network takes part.
 import { readFileSync } from 'node:fs'
 import { request } from 'node:http'
 import { join } from 'node:path'
@@ -6,7 +6,7 @@ import { test } from 'tap'
 import { mint } from '../../support/auth-server.js'
 import { ask } from '../../support/request.js'
 import { until } from '../../support/until.js'
-import { findCommands, findValues, render, runShell } from './chart.js'
+import { findCommands, readValues, render, runShell } from './chart.js'
 import { home, Pod } from './pod.js'
 
 await runShell(home, findCommands('openssl rand'))
@@ -29,7 +29,7 @@ test('pods with IPv6 addresses form a cluster, and the probes reveal nothing but
 })
 
 test('behind a sidecar, each guest has its own rate limit', async (t) => {
-  const values = findValues('proxy.istio.io')
+  const values = readValues('istio')
   const config = { ...values.config, 'publish-rate': 1, 'publish-burst': 1 }
   const pod = new Pod(t, render({ ...values, config, replicaCount: 1 })['StatefulSet/carillon'], 'sidecar-0')
   await pod.whenReady()

@@ -10,7 +10,7 @@ import { PythonScript } from './python-script.js'
 import { debianRelease, releaseOf } from './release.js'
 import { database, Site } from './site.js'
 
-/** With `CARILLON_COMPARE=8.2` it runs that series and also measures its own bus, for docs/integrations/tryton.md. */
+/** With `CARILLON_COMPARE=8.2` it runs that series and also measures its own bus, for docs/reference/performance.md. */
 const compared = process.env['CARILLON_COMPARE']
 const compares = compared !== undefined
 const release = compares ? releaseOf(compared) : debianRelease

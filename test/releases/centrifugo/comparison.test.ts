@@ -1,4 +1,4 @@
-// Runs `npm run compare -- centrifugo` and `fleet` briefly. docs/getting-started/comparison.md quotes their results.
+// Runs `npm run compare -- centrifugo` and `fleet` briefly. docs/reference/performance.md quotes their results.
 import { execFile } from 'node:child_process'
 import { promisify } from 'node:util'
 import { test } from 'tap'

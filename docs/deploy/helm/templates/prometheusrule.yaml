@@ -12,5 +12,5 @@ spec:
   {{- /* Limit the rules to this release, so that two releases do not alert for each other. */}}
   {{- $scope := printf "namespace=%q, service=%q" .Release.Namespace (include "carillon.fullname" .) }}
   {{- $rules := .Files.Get "files/alerts.yml" | replace `job!=""` $scope }}
-  {{- $rules | replace "docs/operations/runbooks.md" .Values.prometheusRule.runbookUrl | fromYaml | toYaml | nindent 2 }}
+  {{- $rules | replace "docs/operations/troubleshooting.md" .Values.prometheusRule.runbookUrl | fromYaml | toYaml | nindent 2 }}
 {{- end }}

@@ -45,10 +45,10 @@ test('the reference lists every log event', (t) => {
 })
 
 test('each alert links to its runbook, and names no job', (t) => {
-  const path = 'docs/operations/runbooks.md'
+  const path = 'docs/operations/troubleshooting.md'
   for (const { alert, expr, annotations } of parse(readText('docs/deploy/helm/files/alerts.yml')).groups[0].rules) {
     t.equal(annotations.runbook_url, `${path}#${alert.toLowerCase()}`)
-    t.ok(readText(path).includes(`\n## ${alert}\n`), alert)
+    t.ok(readText(path).includes(`\n### ${alert}\n`), alert)
     t.notMatch(expr, 'job=')
   }
   t.end()
