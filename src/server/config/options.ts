@@ -46,7 +46,7 @@ const node = {
   url: { kind: 'url', default: '', blank: true, max: 2048,
     help: 'Public URL of this node, if it differs from --listen.' },
   adminListen: { kind: 'address', default: '', blank: true,
-    help: 'Separate address for metrics and status, without authentication.' },
+    help: 'Separate address for metrics and status, without authentication. Without --auth, it also lists users and channels, and can remove nodes.' },
   healthListen: { kind: 'address', default: '', blank: true,
     help: 'Separate address that serves only /livez and /readyz, without TLS.' },
   workers: { kind: 'processes', default: 0, min: 0, max: 256,

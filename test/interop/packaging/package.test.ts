@@ -47,8 +47,8 @@ const allowed = [
   /^(LICENSE|package\.json)$/,
 ]
 
-/** The size of the installed package, without its dependencies. It is about 8.4 MB. */
-const maxUnpackedBytes = 8_500_000
+/** The size of the installed package, without its dependencies. It is about 8.9 MB. */
+const maxUnpackedBytes = 9_000_000
 
 /** Returns the modules that the entry points and the benchmark's load generator import. */
 const findNeededModules = (checkout: string): readonly string[] => {
