@@ -1,4 +1,5 @@
 // Gathers the chunks that a writer has not sent yet, and cuts them into the contents of messages.
+import { encodeUtf8 } from '../client/core/bytes.js'
 import type { Chunk, Fragment } from './format.js'
 
 interface PendingChunk {
@@ -34,7 +35,7 @@ const encode = (kind: PendingChunk['kind'], text: string, isLastPart: boolean): 
   return JSON.stringify(fragment)
 }
 
-const countBytes = (json: string): number => new TextEncoder().encode(json).length
+const countBytes = (json: string): number => encodeUtf8(json).length
 
 /** Returns the length of a prefix of a chunk whose element has at most `maxBytes`, which must suffice for a few characters. */
 const fitPrefix = ({ kind, text }: PendingChunk, maxBytes: number): number => {

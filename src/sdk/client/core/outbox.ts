@@ -5,6 +5,7 @@
 import { getErrorMessage } from '../../../shared/error-message.js'
 import { parseJson } from '../../../shared/parse-json.js'
 import type { Payload } from './binary-frames.js'
+import { encodeUtf8 } from './bytes.js'
 import { CarillonError, RefusedError, UnknownOutcomeError } from './errors.js'
 import { computeMinAttemptMs, Failover } from './failover.js'
 import { type BatchError, type Failure, type HttpReply, mayBeTooLarge, parseErrorReply } from './failure.js'
@@ -925,7 +926,7 @@ const isBinary = ({ publish }: QueuedMessage): boolean => typeof publish.payload
  */
 const measureLargeMessage = ({ payload }: PublishCall): number => {
   if (payload.length <= outboxLimits.batchSize) return 0
-  return typeof payload === 'string' ? new TextEncoder().encode(payload).length : payload.length
+  return typeof payload === 'string' ? encodeUtf8(payload).length : payload.length
 }
 
 const createNotJsonError = (what: string): RefusedError =>
