@@ -559,7 +559,7 @@ export class Multiplexer {
     if (mayBlockOthers) for (const entry of entries.values()) entry.retryMs = now.ms + options.backoff.maxMs
 
     if (connection.isLive) this.#transport.recordEnd(connection.hasStalled, failure)
-    if (!connection.isLive && this.#transport.fallBack(failure)) {
+    if (!connection.isLive && this.#transport.fallBack(failure, connection.isOpen)) {
       this.#disconnect(server)
       // Back off before trying the next transport after a timeout, because the cause may be an overloaded node rather
       // than a proxy that blocks the transport.

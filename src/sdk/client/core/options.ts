@@ -43,7 +43,8 @@ export interface ConnectOptions {
    * **Fallback.** If a transport opens but messages do not get through, the client does without compression after three
    * connections in a row without progress. After three more, it tries the next transport. A WebSocket that falls silent
    * is given up at its second timeout in a row. `onError` gets `transport_failed` for each step. The client tries its
-   * preferred transport again after 30 seconds, and doubles that delay up to ten minutes.
+   * preferred transport again after 30 seconds, and doubles that delay up to ten minutes. A WebSocket that opens but
+   * brings no frame at all is given up immediately, and is reported if that try fails too.
    *
    * **Size limits.** After status 413, or a proxy's status 403 for more than 1 KiB, the client halves a request that it
    * has merged. Publishes go in smaller batches. Subscriptions without a WebSocket take turns in short polls, which

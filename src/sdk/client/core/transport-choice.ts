@@ -90,9 +90,9 @@ export class TransportChoice {
 
   /**
    * Handles a connection that failed to open. If a proxy may be blocking the transport, switches to the next transport
-   * and returns true.
+   * and returns true. `hasOpened` is true for a WebSocket whose handshake has succeeded, but on which no frame has come.
    */
-  fallBack({ isFromNode, status, code, inDoubt }: Failure): boolean {
+  fallBack({ isFromNode, status, code, inDoubt, reason }: Failure, hasOpened: boolean): boolean {
     // Another transport cannot help if the error has a known cause, or if the server was not reached at all.
     const isExplained = isFromNode || status === 401 || code === rateLimitCode
     const mayHaveArrived = inDoubt || status !== undefined
@@ -104,6 +104,8 @@ export class TransportChoice {
       return false
     }
     this.#choice = { ...this.#choice, level: this.#choice.level + 1 }
+    // The first such failure may be that of a node, so only a failed return is reported.
+    if (hasOpened && this.#upgrades > 0) this.#report('ws', reason, this.current)
     return true
   }
 
@@ -129,8 +131,11 @@ export class TransportChoice {
     this.#stallFallbacks++
     // Schedule the return now, because a proxy may let none of the other transports open.
     this.recordSuccess()
-    const next = dropsCompression ? 'without compression' : this.current
-    const message = `messages do not get through on ${current} (${reason}): trying ${next}`
+    this.#report(current, reason, dropsCompression ? 'without compression' : this.current)
+  }
+
+  #report(failed: TransportName, reason: string, next: string): void {
+    const message = `messages do not get through on ${failed} (${reason}): trying ${next}`
     this.network.effects.push({ type: 'report', error: new CarillonError('transport_failed', message) })
   }
 

@@ -76,6 +76,22 @@ test('a WebSocket is given up at its second timeout in a row, whatever it has le
   t.end()
 })
 
+test('a WebSocket that opens but brings no frame is reported when it fails again', (t) => {
+  for (const opens of [true, false]) {
+    const script = resume()
+    for (const isReported of [false, opens]) {
+      script.awaitRetry()
+      t.equal(nameOf(script.last), 'socket')
+      if (opens) script.last.open()
+      script.last.fail()
+      t.equal(nameOf(script.last), 'events')
+      t.equal(script.reports.length, Number(isReported))
+      script.awaitEnd(script.last.accept())
+    }
+  }
+  t.end()
+})
+
 test('status 403 is about the size only if it comes from a proxy, and the request is not small', (t) => {
   t.ok(mayBeTooLarge({ status: 403 }, maxSmallRequestSize + 1))
   t.notOk(mayBeTooLarge({ status: 403 }, maxSmallRequestSize))
