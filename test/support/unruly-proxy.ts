@@ -12,7 +12,7 @@ export interface Faults {
   /** A request with a larger body gets the status `tooLargeStatus`, which is 403 by default. */
   maxBodyBytes?: number
   tooLargeStatus?: number
-  webSockets?: 'pass' | 'block' | 'close at a compressed frame'
+  webSockets?: 'pass' | 'block' | 'close at a compressed frame' | 'close at a frame of the client'
   /** Says what happens to the next request that is not too large. */
   chooseFate?: () => 'pass' | 'refuse' | 'lose request' | 'lose response'
 }
@@ -89,7 +89,9 @@ export class UnrulyProxy {
     const lines = Object.entries({ ...headers, ...forwarded }).map(([name, value]) => `${name}: ${value}\r\n`)
     far.write(`GET ${url} HTTP/1.1\r\n${lines.join('')}\r\n`)
     far.on('error', () => {}).on('close', () => near.end())
-    near.on('close', () => far.destroy()).pipe(far)
+    near.on('close', () => far.destroy())
+    if (this.faults.webSockets === 'close at a frame of the client') near.once('data', () => far.destroy())
+    else near.pipe(far)
 
     // Pass on the head of the response, and then one whole frame at a time.
     let unsent = Buffer.alloc(0)

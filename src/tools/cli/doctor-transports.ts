@@ -1,4 +1,5 @@
 // The checks of `carillon doctor` that try each transport through one URL, and so test any proxy in between.
+import { WebSocket } from 'ws'
 import { createAuthHeaders, requestNode } from '../../sdk/client/direct-request.js'
 import { type DoctorFinding, failure, ok, warning } from '../../shared/diagnosis.js'
 import { getErrorMessage } from '../../shared/error-message.js'
@@ -70,18 +71,20 @@ const checkPoll = async (url: string, tenant: string, timeoutMs: number): Promis
   }
 }
 
-/** Opens a WebSocket, and waits until a node has confirmed its subscription. */
+/** Subscribes with a frame, and waits for the confirmation, so that both directions of a WebSocket are tested. */
 const checkSocket = async (url: string, tenant: string, timeoutMs: number): Promise<DoctorFinding> => {
-  const address = `${url.replace(/^http/, 'ws')}/${encodeURIComponent(tenant)}/bus/socket?channel=${channel}`
+  const address = `${url.replace(/^http/, 'ws')}/${encodeURIComponent(tenant)}/bus/socket`
   const socket = new WebSocket(address, { headers: { ...createAuthHeaders(readUserToken()) } })
   const { promise, resolve } = Promise.withResolvers<boolean>()
   const timer = setTimeout(resolve, timeoutMs, false)
+  socket.onopen = () => socket.send(JSON.stringify({ type: 'subscribe', subscription: 0, channels: [channel] }))
   socket.onmessage = ({ data }) => resolve(String(data).includes('"type":"subscribed"'))
   socket.onerror = () => resolve(false)
   socket.onclose = () => resolve(false)
   const works = await promise
   clearTimeout(timer)
-  socket.close()
+  // A graceful close would wait for a frame that a faulty proxy may never pass on.
+  socket.terminate()
   if (works) return ok(`WebSockets work through ${url}.`)
   const effect = "Centrifugo's SDKs cannot connect, and the JavaScript client falls back to HTTP."
   return warning(`WebSockets fail through ${url}. ${effect} See docs/operations/load-balancing.md.`)

@@ -203,8 +203,10 @@ const examineUrl = async (url: string): Promise<string> => {
 test('the doctor tries each transport through the address that it is given', async (t) => {
   const proxy = await UnrulyProxy.start(t, (await startNode(t)).url, {})
   t.match(await examineUrl(proxy.url), /^ok SSE works.*\nok Long polling works.*\nok WebSockets work/m)
-  proxy.faults = { webSockets: 'block' }
-  t.match(await examineUrl(proxy.url), /^warning WebSockets fail through .* Centrifugo's SDKs cannot connect/m)
+  for (const webSockets of ['block', 'close at a frame of the client'] as const) {
+    proxy.faults = { webSockets }
+    t.match(await examineUrl(proxy.url), /^warning WebSockets fail through .* Centrifugo's SDKs cannot connect/m)
+  }
   proxy.faults = { maxBodyBytes: 0 }
   t.match(await examineUrl(proxy.url), /^error Long polling fails through .*status 403/m)
 })
