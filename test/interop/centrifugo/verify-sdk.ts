@@ -147,7 +147,9 @@ export const verifySdk = async (t: Test, { seconds, ages, tokenSeconds }: Plan):
   const placements = await choosePlacements({ nodes: 3 })
   const network = new ProxyNetwork(placements)
   await network.open()
-  const access = { auth: 'jwt', jwtSecret, jwtLeeway: 0, apiKey, trustProxy: ['127.0.0.1'] } as const
+  // Only an admin sees whether the cluster has recovered from one fault, before the next begins.
+  const apiKeyFile = `${t.testdir({ keys: `${apiKey} admin publish=* subscribe=* patterns occupancy revoke purge` })}/keys`
+  const access = { auth: 'jwt', jwtSecret, jwtLeeway: 0, apiKeyFile, trustProxy: ['127.0.0.1'] } as const
   const retention = { ...ages, retentionCount: 100_000, heartbeatInterval: 2 }
   const options = { logLevel: 'warn', trackChannels: ['verify-*:*'], ...access, ...retention } as const
   const env = { ...process.env, ...limitsEnv({ ...production.pauseDetection, ...production.loadShedding }) }
@@ -185,6 +187,10 @@ export const verifySdk = async (t: Test, { seconds, ages, tokenSeconds }: Plan):
   }
   const own = await verify({ nodes: { plans, network }, ...load, ...run, guests: { start, end } })
   t.ok(own.ok, 'the clients of verify find no violation', { report: formatVerdict(own) })
+  t.ok(
+    history.some(({ type }) => type === 'view'),
+    'verify could watch the views',
+  )
 
   const lines = [...history, ...guests.flatMap((guest) => guest.lines)].sort((a, b) => a.at - b.at)
   const verdict = checkHistory(lines)
