@@ -35,6 +35,7 @@ const allowed = [
   /^docs\/deploy\/helm\/(files\/test\.mjs|templates\/tests\/pod\.yaml)$/,
   /^docs\/deploy\/helm\/templates\/[\w-]+\.(yaml|tpl|txt)$/,
   /^docs\/deploy\/((tryton-)?(nginx\.conf|haproxy\.cfg)|Caddyfile|traefik(-routes)?\.yml)$/,
+  /^docs\/deploy\/(nginx-by-tenant\.conf|values-(alb|istio)\.yaml)$/,
   /^(README|ARCHITECTURE|CONTRIBUTING|RELEASING|CHANGELOG|SECURITY)\.md$/,
   /^(src|bench)\/([\w-]+\/)*README\.md$/,
   /^test\/(simulation\/)?README\.md$/,
@@ -202,7 +203,9 @@ test('the package, as it would be published', async (t) => {
   })
 
   await t.test('has every file that its documents link to', (t) => {
-    for (const document of files.filter((file) => file.endsWith('.md') || /^docs\/(?!images\/)/.test(file))) {
+    // In a program, a call such as `a[b](c)` would look like a link.
+    const hasLinks = (file: string): boolean => file.endsWith('.md') || /^docs\/(?!images\/|examples\/)/.test(file)
+    for (const document of files.filter(hasLinks)) {
       const links = linksOf(readFileSync(join(root, document), 'utf8')).filter((link) => !/^(https?:|#)/.test(link))
       for (const link of links) {
         const target = join(dirname(document), link.replace(/#.*/, ''))
