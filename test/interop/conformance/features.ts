@@ -282,7 +282,9 @@ export const features: Readonly<Record<string, (t: Test, place: Place) => Promis
     const { message_ids: ids, duplicates } = await post(way, 'bus/publish', ann, { messages })
     t.strictSame([duplicates, ids[1], ids[3]], [[1, 3], first, ids[2]])
     t.strictSame(numbersIn(await bus.history(at('a'))), [0, 1, 2, 3])
-    const impostor = await tryPost(way, 'bus/publish', await tokenOf('api-key:shop'), item(4))
+    const iat = Math.floor(Date.now() / 1000)
+    const reserved = sign({ sub: 'api-key:shop', publish: at('*'), iat, exp: iat + 3600 }, Buffer.from(jwtSecret), {})
+    const impostor = await tryPost(way, 'bus/publish', reserved, item(4))
     t.equal(impostor.status, 401, 'a token cannot use the keys of an API key')
 
     if (way.transport !== 'ws') return
