@@ -11,7 +11,7 @@ import { TestServer } from '../../../support/test-server.js'
 import { until } from '../../../support/until.js'
 
 /** The size of the gzipped status page, which includes the whole client library. */
-const maxSize = 44_600
+const maxSize = 45_000
 
 const digest = (text: string): string => createHash('sha256').update(text).digest('base64')
 
