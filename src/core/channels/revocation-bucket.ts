@@ -25,7 +25,7 @@ export class RevocationBucket {
     this.rows.splice(index, 1)
   }
 
-  /** True if any sort key begins with `prefix`. */
+  /** True if this bucket has a revocation whose `RevocationRow.sortKey` begins with `prefix`. */
   has(prefix: string): boolean {
     return this.#beginsWith(this.#findStart(prefix), prefix)
   }

@@ -10,7 +10,7 @@ import { ByteSlice } from '../log/record.js'
 import type { ChannelRef, Entry, RecordStore } from '../log/record-store.js'
 import { revocationTenant } from './names.js'
 
-/** What a revocation applies to. The channel of its record has the same parts. */
+/** Whom a revocation affects, and where. Its record in the log encodes these fields in its channel name. */
 export interface RevocationNames {
   readonly kind: 'tokens' | 'ban'
   readonly tenant: string
@@ -188,7 +188,7 @@ export class RevocationTable {
     slab.recordIds[index] = noRecord
     this.#freeIds.push(slab.rowIdOf(index))
     this.#keys.free(slab, index)
-    // Sort keys are only ever copied, so nothing points into the freed memory.
+    // The key's memory can be reused at once, because readers get copies of keys, and never views of that memory.
     this.#keys.endStep()
   }
 

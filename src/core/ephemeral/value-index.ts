@@ -52,7 +52,7 @@ export class ValueIndex {
     if (list.values.length === 0) this.#byOrigin.delete(value.origin)
   }
 
-  /** Yields the values and tombstones that a cursor does not cover, by merging the lists of all origins. */
+  /** Yields the values that have arrived after the cursor, oldest first. Replaced ones are included, without `arrival`. */
   *after(cursor: ValuesCursor): Generator<Value> {
     const readers = [...this.#byOrigin.values()].map(({ values }) => ({
       values,

@@ -10,7 +10,7 @@ export const backoffLimits = { firstRetryMs: 1000, maxRetryMs: 30_000, maxRetryA
 /** The HTTP statuses with which servers and firewalls refuse a body for its size or its content. */
 export const bodyRefusals = new Set([400, 403, 413])
 
-/** Returns the pause after a failed request. `earlierFailures` counts those since the last success. */
+/** Returns the delay before a failed webhook is retried. It doubles with each earlier failure in a row. */
 export const computeBackoffMs = (earlierFailures: number): number =>
   Math.min(backoffLimits.maxRetryMs, backoffLimits.firstRetryMs * 2 ** earlierFailures)
 

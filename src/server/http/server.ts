@@ -240,7 +240,7 @@ export class HttpServer {
     return undefined
   }
 
-  /** Where one client has given up while it waited to be accepted, the next ones probably have too. */
+  /** Closes the connections at the head of each accept queue whose clients have given up. They come in long runs. */
   #dropAbandoned(): void {
     for (const server of [this.#server, ...this.#otherServers]) this.#acceptQueue.dropAbandoned(server)
   }

@@ -1,6 +1,6 @@
 // All uses of undocumented parts of node:net are in this file. They provide one read buffer for all sockets, write
-// without a stream, resize the accept queue, and find a socket's file descriptor. If a version of Node.js lacks these
-// internals, the public API is used instead.
+// without a stream, resize the accept queue, and convert between sockets and file descriptors. `--standard-sockets`
+// makes a node read, write and accept with the public API instead.
 import { writeSync } from 'node:fs'
 import { type Server, Socket, type SocketConstructorOpts, type TcpSocketConnectOpts } from 'node:net'
 import { missing } from '../../shared/missing.js'

@@ -99,7 +99,8 @@ export class MessageFeed {
     const page = await this.#read({ limit: this.#limit })
     const batch = createBatch(this.tenant, page, this.position !== undefined)
     if (!batch) return this.#advance(page.cursor)
-    // Read a shorter page, because only a page's cursor records the gap that it has reported. A message's id does not.
+    // The page is too large for one request, so read fewer messages. Cutting it here would mean continuing from a
+    // message's id, which does not record that the page's gap has been posted. The endpoint would get that gap again.
     if ('fittingCount' in batch) {
       this.#limit = batch.fittingCount
       return this.#postPage()

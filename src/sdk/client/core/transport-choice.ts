@@ -104,7 +104,8 @@ export class TransportChoice {
       return false
     }
     this.#choice = { ...this.#choice, level: this.#choice.level + 1 }
-    // The first such failure may be that of a node, so only a failed return is reported.
+    // A node that crashes after the handshake looks like a faulty proxy. So the failure is reported only if the client
+    // has fallen back before, and was now trying WebSockets again.
     if (hasOpened && this.#upgrades > 0) this.#report('ws', reason, this.current)
     return true
   }
